@@ -10,7 +10,7 @@ from crdtsync.hub.mapping.pages import Arrival, Item
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.open_gaps import OpenGap, is_compared, note_logged_rows, open_gap
+from crdtsync.hub.recovery.open_gaps import OpenGap, is_compared, note_lacking_updates, note_logged_rows, open_gap
 from crdtsync.hub.store.links import assumptions, gaps
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 from crdtsync.hub.store.links.link import Link
@@ -31,8 +31,12 @@ def certain_part(
     changed = {name for name, value in row.items() if link.known.get(name, value) != value}
     if arrival.event.type != "insert":
         is_judged = not gap.is_replaced or is_compared(work.state, route.flow.name, route.fingerprint, gap)
+        if link.known[EXISTS] and is_judged and gap.is_replaced and not gap.has_logged_rows:
+            return row
         if link.known[EXISTS] and (is_judged or link.synced > gap.loaded_at):
             changed &= link.versions.keys()  # those that the load's insert had changed
+        if changed and not is_judged:
+            note_lacking_updates(work.state, route.flow.name, are_lacking=True)
     elif changed and not gap.has_logged_rows:
         note_logged_rows(work.state, route.flow.name)
     return None if EXISTS in changed else {name: value for name, value in row.items() if name not in changed}

@@ -39,6 +39,7 @@ class OpenGap(Struct):
     loaded_at: float = 0  # when the hub last heard that the table was emptied or replaced, if it was
     is_replaced: bool = False  # by another table
     has_logged_rows: bool = False  # the log has shown loaded rows that differ from their records
+    lacks_updates: bool = False  # logged values were left out before the load was judged, and a pass may be older
     is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
     lost_at: float = 0  # when the hub last heard that the log has lost changes
     lacks_mark: bool = False  # the system has come back without any mark, so its backup may precede the first start
@@ -175,6 +176,12 @@ def note_logged_rows(store: State, flow: str) -> None:
     """The log shows rows that are loaded into the flow's table.  Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, has_logged_rows=True)))
+
+
+def note_lacking_updates(store: State, flow: str, *, are_lacking: bool) -> None:
+    """Hold the pipeline's lock."""
+    if (gap := open_gap(store, flow)) is not None and gap.lacks_updates != are_lacking:
+        store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, lacks_updates=are_lacking)))
 
 
 def note_former_keys(store: State, flow: str, former_keys: dict[str, str]) -> None:

@@ -12,7 +12,7 @@ from crdtsync.hub.recovery.comparing import Comparing
 from crdtsync.hub.recovery.gaps import Gaps
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.observer import is_observed
-from crdtsync.hub.recovery.open_gaps import OpenGap, drop_gap, note_comparison, open_gap
+from crdtsync.hub.recovery.open_gaps import OpenGap, drop_gap, note_comparison, note_lacking_updates, open_gap
 from crdtsync.hub.recovery.source import SourceRecovery
 from crdtsync.hub.recovery.target import TargetRecovery
 from crdtsync.hub.rules.presence import is_away
@@ -142,7 +142,9 @@ class RecoveryRound(Round):
         """Remove the gap, unless a further one has come since."""
         pipeline, flow = self.pipeline, self.schedule.flow
         with pipeline.lock:
-            if open_gap(pipeline.state, flow.name) == self.gap:
+            if (gap := open_gap(pipeline.state, flow.name)) is not None and gap.lacks_updates:
+                note_lacking_updates(pipeline.state, flow.name, are_lacking=False)  # another pass finds them
+            elif gap == self.gap:
                 pass_on_cascade(pipeline.config, pipeline.state, pipeline.routes.values(), flow)
                 if self._is_observed:
                     note_comparison(pipeline.state, flow.name, self.gap)

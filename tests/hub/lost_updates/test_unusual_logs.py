@@ -46,7 +46,8 @@ def test_a_backfill_takes_no_increment_for_a_sale(tmp_path, hub, verify):
     sites.reach(97)
 
 
-def test_equal_sales_count_after_a_table_was_rebuilt(tmp_path, hub):
+@pytest.mark.parametrize("pause", [0.02, 0.07, 0.15, 0.4])
+def test_equal_sales_count_after_a_table_was_rebuilt(tmp_path, hub, pause):
     sites = Sites(tmp_path, hub).copied(SUM)
     sites.sell(a=1, b=1)
     sites.reach(98)
@@ -55,5 +56,5 @@ def test_equal_sales_count_after_a_table_was_rebuilt(tmp_path, hub):
         sites.sql("b", statement)
     for site in "ab" * 10:
         sites.sell(**{site: 1})
-        clock.sleep(0.15)
+        clock.sleep(pause)
     sites.reach(78)
