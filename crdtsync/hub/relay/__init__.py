@@ -16,7 +16,6 @@ between the hub's buckets and each site's, and the store replicates a site's buc
 | `site`      | makes one exchange with one site                                              |
 | `copy`      | reads and writes a site's buckets                                             |
 | `audiences` | says which sites should hold a record                                         |
-| `graph`     | computes that for many subsets at once                                        |
 | `links`     | takes a site's links, or refuses them                                         |
 | `records`   | gives a site its records and their changes, and takes away those that leave   |
 | `families`  | lists the other rows that cross, and whose each of them is                    |

@@ -11,15 +11,16 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from itertools import chain
-from typing import Any, Literal
+from typing import Literal
 
 import msgspec
 
 from crdtsync.hub.config.renames import stored_namings
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
-from crdtsync.hub.records.stored import read_creator
-from crdtsync.hub.relay.graph import EVERY_SITE, Graph, Name, Node, Sites
+from crdtsync.hub.rules.privacy.joins import Row
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Sites
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Unusable, origins, stored_tables
 from crdtsync.hub.spec import HubConfig
@@ -42,7 +43,7 @@ class _Group:
 
     def configure(self, config: HubConfig, rules: dict[str, dict[str, TableRule]]) -> None:
         self._reader = RowReader(config)
-        self._matching = lru_cache(VALUES_CACHED)(self._sites_matching)
+        self._cached_matches = lru_cache(VALUES_CACHED)(self._sites_matching)
         new = {system for system in rules if rules[system] != self.rules.get(system)}
         self.rules, self.waiting = rules, (self.waiting | new) & rules.keys()
         if new:
@@ -55,32 +56,20 @@ class _Group:
                 yield self.update(entity, dict(zip(keys, self._store.rows.packed(prefix, keys), strict=True)))
 
     def update(self, entity: str, rows: Mapping[str, bytes | None]) -> dict[Name, Sites]:
-        moves = self.graph.update(entity, {key: self._node(entity, key, packed) for key, packed in rows.items()})
-        return {name: self.among(labels) for name, labels in moves.items()}
+        nodes = {key: self._reader.node(self.shape, entity, key, row, self._matching) for key, row in rows.items()}
+        return {name: self.among(labels) for name, labels in self.graph.update(entity, nodes).items()}
 
     def among(self, labels: Sites) -> Sites:
         return set(self.rules) if EVERY_SITE in labels else labels & self.rules.keys()
 
-    def _node(self, entity: str, key: str, packed: bytes | None) -> Node | None:
-        if packed is None or (row := self._reader.row(entity, key, packed)) is None:
-            return None
-        rule = self.shape.rules[entity]
-        matching: tuple[str, ...] = (EVERY_SITE,)
-        if rule.is_divided:
-            values = {field: row.get(field) for field in rule.fields.values()}
-            matching = self._matching(entity, _Values(values)) if values else ()
-        creator = read_creator(packed) if rule.is_divided and not rule.fields else ""
-        return Node(matching, creator, *self._reader.edges(self.shape, entity, row))
+    def _matching(self, entity: str, row: Row) -> tuple[str, ...]:
+        """The cache has the values in their packed form, since a list has no hash and 1 equals True."""
+        values = {field: row.get(field) for field in self.shape.rules[entity].fields.values()}
+        return self._cached_matches(entity, codec.pack(values)) if values else ()
 
-    def _sites_matching(self, entity: str, values: _Values) -> tuple[str, ...]:
+    def _sites_matching(self, entity: str, packed: bytes) -> tuple[str, ...]:
+        values = codec.unpack(packed)
         return tuple(system for system, rules in self.rules.items() if matches(rules[entity], values))
-
-
-class _Values(dict[str, Any]):
-    """A key of the cache.  Its text tells 1 from True, which a condition does too."""
-
-    def __hash__(self) -> int:  # type: ignore[override]
-        return hash(repr(self))
 
 
 class Audiences:
@@ -216,9 +205,7 @@ class Audiences:
         """Return whether a record of an entity that the site `gets` is in its subset."""
         if system in self._with_all.get(entity, ()):
             return True
-        return system in self._group_of and bool(
-            self._group_of[system].graph.sites_of(entity, key) & {system, EVERY_SITE}
-        )
+        return system in self._group_of and self._group_of[system].graph.is_member(system, entity, key)
 
     def members(self, system: str) -> Iterator[Name]:
         group = self._group_of.get(system)

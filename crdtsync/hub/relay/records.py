@@ -26,8 +26,8 @@ from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
-from crdtsync.hub.relay.graph import Name
 from crdtsync.hub.relay.links import Links, is_live, link_in
+from crdtsync.hub.rules.subsets.graph import Name
 from crdtsync.hub.rules.subsets.rows import is_edited
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.logs import cursors

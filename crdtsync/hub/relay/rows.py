@@ -18,10 +18,10 @@ from crdtsync.hub.records.key_requests import decode_request
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of
-from crdtsync.hub.relay.graph import Name, Sites
 from crdtsync.hub.relay.links import Links
 from crdtsync.hub.relay.records import Records
 from crdtsync.hub.relay.refusals import Refusals
+from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.logs import queues, site_renames, undo_log

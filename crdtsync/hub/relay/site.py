@@ -11,12 +11,12 @@ from crdtsync.hub.records.members import Members
 from crdtsync.hub.relay import families
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, write
-from crdtsync.hub.relay.graph import Name, Sites
 from crdtsync.hub.relay.links import Links, link_of
 from crdtsync.hub.relay.records import Logged, Records
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.relay.rows import Exchange, owner_key
 from crdtsync.hub.rules.ids.recorded import record_keys
+from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.logs import undo_log
 from crdtsync.hub.store.logs.boundaries import OPEN, OPEN_UNMERGED, OpenSpan, Stamp

@@ -14,11 +14,11 @@ from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.relay import families, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row
-from crdtsync.hub.relay.graph import Name, Sites
 from crdtsync.hub.relay.records import EntityLinks, Logged
 from crdtsync.hub.relay.rows import UNREADABLE, Owners
 from crdtsync.hub.relay.site import Agenda, ServedSite, empty, record_name
 from crdtsync.hub.rules.migrations.models import MODELS
+from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker

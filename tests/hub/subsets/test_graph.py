@@ -4,54 +4,82 @@ from random import Random
 
 import pytest
 
-from crdtsync.hub.rules.subsets.graph import Graph, Node
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Node
+from crdtsync.hub.rules.subsets.moves import Moves
 
-KEYS = list("abcdefghijkl")
+SITES, KEYS = "AB", list("abcdefghijkl")
 
 
-def members_of(nodes):
-    parents = {key: [each for each in node.references if each[0] in nodes] for key, node in nodes.items()}
-    followed = {key: {parent for parent, follows in some if follows} for key, some in parents.items()}
-    found = {key for key, node in nodes.items() if node.matches or (node.is_local and not followed[key])}
+def members_of(nodes, site):
+    def named(address):
+        return {key for key, node in nodes.items() if address in node.addresses}
+
+    followed = {
+        key: {parent for name, follows in node.references if follows for parent in named(name)}
+        for key, node in nodes.items()
+    }
+    found = {key for key, node in nodes.items() if site in node.matches or (node.creator == site and not followed[key])}
     for _ in nodes:
         found |= {key for key in nodes if followed[key] & found}
-    found |= {key for key, node in nodes.items() if node.is_whole}
+    found |= {key for key, node in nodes.items() if EVERY_SITE in node.matches}
     for _ in nodes:
-        found |= {parent for key in found for parent, _ in parents[key]}
+        found |= {parent for key in found for name, _ in nodes[key].references for parent in named(name)}
     return found
 
 
-def random_node(random, key):
-    references = [(parent, random.random() < 0.7) for parent in random.sample(KEYS, random.choice([0, 1, 1, 2]))]
-    flags = (random.random() < chance for chance in (0.1, 0.15, 0.03))
-    return Node(*flags, [key], references) if random.random() < 0.85 else None
+def random_changes(random):
+    """Yield some rows by key, and all rows with them."""
+
+    def node(key):
+        matches = random.choice([(), (), (), (), (), (), ("A",), ("B",), ("A", "B"), (EVERY_SITE,)])
+        references = [(parent, random.random() < 0.7) for parent in random.sample(KEYS, random.choice([0, 1, 1, 2]))]
+        return Node(matches, random.choice(["", "", *SITES]), [random.choice([key] * 30 + KEYS)], references)
+
+    nodes = {}
+    for _ in range(200):
+        changed = {
+            key: node(key) if random.random() < 0.85 else None for key in random.sample(KEYS, random.randint(1, 3))
+        }
+        nodes = {key: each for key, each in (nodes | changed).items() if each}
+        yield changed, nodes
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_site_gets_its_members_and_hears_of_each_move(seed):
+    graph, before = Graph(), {site: set() for site in SITES}
+    for changed, nodes in random_changes(Random(seed)):
+        moves = graph.update("row", changed)
+        for site in SITES:
+            members = {key for _, key in graph.members(site)}
+            assert members == members_of(nodes, site)
+            assert members ^ before[site] <= {key for (_, key), each in moves.items() if each & {site, EVERY_SITE}}
+            before[site] = members
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_moves_lead_to_the_right_members(seed):
-    random, graph, nodes, stored = Random(seed), Graph(), {}, set()
-    for _ in range(500):
-        changed = {key: random_node(random, key) for key in random.sample(KEYS, random.randint(1, 3))}
-        graph.update("row", changed)
-        nodes = {key: node for key, node in (nodes | changed).items() if node}
+    random, moves, stored = Random(seed), Moves("A"), set()
+    for changed, nodes in random_changes(random):
+        moves.update("row", changed)
         if random.random() < 0.7:
-            graph.note_moves(moves := graph.moves(len(KEYS)))
-            stored ^= {move.key for move in moves}
-            assert stored == members_of(nodes)
+            moves.note_moves(unstored := moves.unstored(len(KEYS)))
+            stored ^= {move.key for move in unstored}
+            assert stored == members_of(nodes, "A")
 
 
 def steps_beside(rows):
     """Return SQLite's work for a new child, and for the move of another parent, beside a parent of so many rows."""
-    graph, steps = Graph(), []
-    child = Node(False, False, False, [], [("large", True), ("small", False)])
-    graph.update("parent", {name: Node(False, False, False, [name], []) for name in ("large", "other")})
-    graph.update("child", dict.fromkeys(map(str, range(rows)), child))
-    graph._db.set_progress_handler(lambda: steps.append(1), 1)
-    graph.update("child", {"new": child})
-    for matches in True, False:
-        graph.update("parent", {"other": Node(matches, False, False, ["other"], [])})
-        assert graph.has_departures() != matches
-        graph.note_moves(graph.moves(10))
+    moves, steps = Moves("A"), []
+    child = Node((), "", [], [("large", True), ("small", False)])
+    moves.update("parent", {name: Node((), "", [name], []) for name in ("large", "other")})
+    moves.update("child", dict.fromkeys(map(str, range(rows)), child))
+    for database in moves._db, moves._graph._db:
+        database.set_progress_handler(lambda: steps.append(1), 1)
+    moves.update("child", {"new": child})
+    for matches in ("A",), ():
+        moves.update("parent", {"other": Node(matches, "", ["other"], [])})
+        assert moves.has_departures() != bool(matches)
+        moves.note_moves(moves.unstored(10))
     return len(steps)
 
 

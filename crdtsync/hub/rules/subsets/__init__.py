@@ -11,7 +11,8 @@ The screen of `rules/privacy` withholds every row of a divided table that is no 
 |-------------|---------------------------------------------------------------------|
 | `shape`     | derives the rule for each table from its columns and foreign keys   |
 | `rows`      | reads a record's condition and references                           |
-| `graph`     | computes the members from the rows' references, change by change    |
+| `graph`     | computes the members of many subsets at once, change by change      |
+| `moves`     | says which rows have entered or left one subset, and why            |
 | `selection` | feeds the graph from the records and the change log                 |
 
 `records/members.py` stores the result.  `stages/outbound/subsets.py` delivers its changes, and

@@ -1,20 +1,24 @@
-"""Computes the members of a subset from the references between rows, in a temporary SQLite database.
+"""Computes the members of many subsets at once, in a temporary SQLite database.
 
-Ownership spreads from parents to children, and membership from children to parents.  Each is kept up to date by
-deleting and rederiving: whatever may have rested on a changed row is cleared, and set again if it has another cause.
-So a change costs as much as the rows that it reaches, and rows that refer to each other do not keep each other.
+Ownership spreads from parents to children, and membership from children to parents.  A row has a label for each site
+that owns or needs it.  The labels are kept up to date by deleting and rederiving: whatever may have rested on a changed
+row is cleared, and set again if it has another cause.  So a change costs as much as the rows and sites that it reaches,
+and rows that refer to each other do not keep each other.
 """
 
 from __future__ import annotations
 
 import sqlite3
 import weakref
-from collections.abc import Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from crdtsync.hub.store.state import short_digest
 
-REFERENCES = """
+EVERY_SITE = "*"  # the label of a row whose table is not divided, and of the rows that it refers to
+MATCHES, IS_LOCAL, IS_OWN, IS_MEMBER = KINDS = range(4)  # of label
+SCHEMA = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA automatic_index = OFF;
     CREATE TABLE address (parent INT, name TEXT, PRIMARY KEY (parent, name)) WITHOUT ROWID;
@@ -27,62 +31,22 @@ REFERENCES = """
         SELECT child AS start, parent AS end FROM reference CROSS JOIN address USING (name) WHERE follows = 1;
     CREATE VIEW following AS
         SELECT parent AS start, child AS end FROM address CROSS JOIN reference USING (name) WHERE follows = 1;
-"""
-SCHEMA = f"""
-    {REFERENCES}
-    CREATE TABLE node (
-        id INTEGER PRIMARY KEY, entity TEXT, key TEXT,
-        digest TEXT,  -- of its `Node`.  NULL if the record does not exist
-        matches INT DEFAULT 0, is_local INT DEFAULT 0, is_whole INT DEFAULT 0,
-        is_own INT DEFAULT 0, is_member INT DEFAULT 0,
-        stored INT DEFAULT 0,  -- `is_member` as the store has it, or -1 if that says nothing
-        by_edit INT,  -- whether an edit has taken it out.  NULL for a member
-        UNIQUE (entity, key));
-    CREATE INDEX unstored ON node (id) WHERE is_member != stored;
-    CREATE TABLE doubt (id INTEGER PRIMARY KEY);  -- the nodes that are being computed again
+    CREATE TABLE node (id INTEGER PRIMARY KEY, entity TEXT, key TEXT, digest TEXT, UNIQUE (entity, key));
+    CREATE TABLE label (node INT, kind INT, site TEXT, PRIMARY KEY (node, kind, site)) WITHOUT ROWID;
+    CREATE INDEX members ON label (site, node) WHERE kind = {IS_MEMBER};
 """
 
-
-def _spreading(flag: str, cause: str, onward: str, backward: str) -> list[str]:
-    """Return the statements that update a flag, which a node has for a `cause`, or from one that leads `onward`."""
-    step = f"SELECT node.id FROM reached CROSS JOIN {onward} ON start = reached.id CROSS JOIN node ON node.id = end"
-    inherits = f"SELECT 1 FROM {backward} CROSS JOIN node AS it ON it.id = end WHERE start = node.id AND it.{flag}"
-    has_lost, in_doubt = f"{flag} AND NOT ({cause})", "SELECT id FROM node WHERE id IN doubt"
-    lost = f"WITH RECURSIVE reached AS ({in_doubt} AND {has_lost} UNION {step} WHERE {has_lost})"
-    has_gained = f"({cause} OR EXISTS ({inherits}))"
-    gained = f"WITH RECURSIVE reached AS ({in_doubt} AND {has_gained} UNION {step} WHERE NOT {flag})"
-    return [
-        f"{lost} INSERT OR IGNORE INTO doubt SELECT id FROM reached",
-        f"UPDATE node SET {flag} = 0 WHERE id IN doubt AND {has_lost}",
-        f"{gained} INSERT OR IGNORE INTO doubt SELECT id FROM reached",
-        f"{gained} UPDATE node SET {flag} = 1 WHERE id IN reached",
-    ]
-
-
-IS_ORPHAN = "NOT EXISTS (SELECT 1 FROM followed AS up WHERE up.start = node.id)"
-OWNERSHIP = _spreading("is_own", f"matches OR (is_local AND {IS_ORPHAN})", "following", "followed")
-MEMBERSHIP = _spreading("is_member", "is_own OR is_whole", "needed", "needing")
-NOTE_CAUSE = "UPDATE node SET by_edit = CASE WHEN NOT is_member THEN coalesce(by_edit, ?) END WHERE id IN doubt"
+Sites = set[str]
+Name = tuple[str, str]  # the entity and the key of a record
 
 
 class Node(NamedTuple):
     """What the graph knows of a row."""
 
-    matches: bool  # the condition
-    is_local: bool  # its table follows others, and it was entered in the subset's system
-    is_whole: bool  # its table is not divided
+    matches: tuple[str, ...]  # the sites whose conditions it meets, or `EVERY_SITE`
+    creator: str  # the site at which it was entered, if its table follows others
     addresses: list[str]  # by which others may refer to it
     references: list[tuple[str, bool]]  # the addresses of its parents, and whether it follows each
-
-
-class Move(NamedTuple):
-    """A row has become a member, or has ceased to be one."""
-
-    entity: str
-    key: str
-    is_member: bool
-    exists: bool
-    by_edit: bool  # an edit has taken it out, rather than another condition or a backfill
 
 
 class Graph:
@@ -92,84 +56,132 @@ class Graph:
         self._db = sqlite3.connect("", check_same_thread=False)
         weakref.finalize(self, self._db.close)
         self._db.executescript(SCHEMA)
+        self._run = self._db.execute
+        self._cached: dict[int, list[Sites]] = {}  # the labels that an update has looked at, by row and kind
 
-    def note_stored(self, entity: str, keys: Iterable[str], *, is_certain: bool) -> None:
-        """Take the rows that the store has as members.  One that is not certain makes a move in any case."""
-        rows = ((entity, key, 1 if is_certain else -1) for key in keys)
-        self._db.executemany("INSERT OR REPLACE INTO node (entity, key, stored) VALUES (?, ?, ?)", rows)
+    def sites_of(self, entity: str, key: str) -> Sites:
+        """Return the sites that have the row as a member."""
+        query = f"SELECT site FROM node, label ON node = id WHERE entity = ? AND key = ? AND kind = {IS_MEMBER}"
+        return {site for (site,) in self._run(query, (entity, key))}
 
-    def update(
-        self, entity: str, nodes: Mapping[str, Node | None], entered: Iterable[str] = (), *, is_edit: bool = True
-    ) -> None:
-        """Take the present state of some rows, by key.  None stands for one that does not exist.
+    def is_member(self, site: str, entity: str, key: str) -> bool:
+        return not self.sites_of(entity, key).isdisjoint((site, EVERY_SITE))
 
-        The rows that were `entered` in the subset's system begin there, so a new one that is no member has to leave.
-        The rows that this takes out remember whether it `is_edit`, for their moves.
-        """
-        query = "SELECT 1 FROM node WHERE entity = ? AND key = ? AND digest IS NOT NULL"
-        new_here = [(entity, key) for key in entered if not self._db.execute(query, (entity, key)).fetchone()]
-        left_parents: list[tuple[int]] = []
-        before = self._db.total_changes
+    def members(self, site: str) -> Iterator[Name]:
+        query = f"SELECT entity, key FROM label CROSS JOIN node ON id = node WHERE site = ? AND kind = {IS_MEMBER}"
+        for label in (site, EVERY_SITE):
+            yield from self._run(query, (label,)).fetchall()
+
+    def update(self, entity: str, nodes: Mapping[str, Node | None]) -> dict[Name, Sites]:
+        """Take the present state of some rows.  Returns the sites for which a row has become a member, or ceased to."""
+        changed: set[int] = set()
+        children: set[int] = set()
+        parents: set[int] = set()
         for key, node in nodes.items():
-            left_parents += self._replace(entity, key, node)
-        if self._db.total_changes == before:
-            return
-        for statement in OWNERSHIP:
-            self._db.execute(statement)
-        self._db.executemany("INSERT OR IGNORE INTO doubt VALUES (?)", left_parents)
-        for statement in MEMBERSHIP:
-            self._db.execute(statement)
-        self._db.execute(NOTE_CAUSE, (is_edit,))
-        self._db.executemany("UPDATE node SET stored = -1 WHERE entity = ? AND key = ? AND NOT is_member", new_here)
-        self._db.execute("DELETE FROM node WHERE id IN doubt AND digest IS NULL AND NOT stored")
-        self._db.execute("DELETE FROM doubt")
+            self._replace(entity, key, node, changed, children, parents)
+        owners = self._spread(IS_OWN, changed | children, set(), self._owners, "following", "followed")
+        moves = self._spread(IS_MEMBER, changed | parents | owners.keys(), changed, self._needers, "needed", "needing")
+        name = "SELECT entity, key FROM node WHERE id = ?"
+        named = {self._run(name, (id,)).fetchone(): sites for id, sites in moves.items()}
+        gone = [(entity, key) for key, node in nodes.items() if node is None]
+        self._db.executemany("DELETE FROM node WHERE entity = ? AND key = ?", gone)
+        self._cached.clear()
+        return named
 
-    def _replace(self, entity: str, key: str, node: Node | None) -> list[tuple[int]]:
-        """Store a row, and put it in doubt if it has changed.  Returns the parents that it may have kept as members."""
-        run, digest = self._db.execute, None if node is None else short_digest(repr(node))
-        found = run("SELECT id, digest, is_member FROM node WHERE entity = ? AND key = ?", (entity, key)).fetchone()
-        id, earlier, was_member = found or (None, None, False)
+    def _replace(
+        self, entity: str, key: str, node: Node | None, changed: set[int], children: set[int], parents: set[int]
+    ) -> None:
+        """Store a row if it has changed, and add it to `changed`, with the relatives that may have rested on it."""
+        digest = None if node is None else short_digest(repr(node))
+        found = self._run("SELECT id, digest FROM node WHERE entity = ? AND key = ?", (entity, key)).fetchone()
+        id, earlier = found or (None, None)
         if digest == earlier:
-            return []
-        node = node or Node(False, False, False, [], [])
-        id = id or run("INSERT INTO node (entity, key) VALUES (?, ?)", (entity, key)).lastrowid
+            return
+        node = node or Node((), "", [], [])
+        id = self._run("INSERT OR REPLACE INTO node VALUES (?, ?, ?, ?)", (id, entity, key, digest)).lastrowid
         assert id is not None
-        parents = run("SELECT end FROM needed WHERE start = ?", (id,)).fetchall() if was_member else []
-        run("UPDATE node SET digest = ?, matches = ?, is_local = ?, is_whole = ? WHERE id = ?", (digest, *node[:3], id))
-        run("INSERT OR IGNORE INTO doubt VALUES (?)", (id,))
-        run("DELETE FROM reference WHERE child = ?", (id,))
+        changed.add(id)
+        had: set[str] = set()
+        if not found:
+            self._cached[id] = [set() for _ in KINDS]
+        else:
+            parents.update(self._step("needed", id))
+            had.update(name for (name,) in self._run("SELECT name FROM address WHERE parent = ?", (id,)))
+            self._run("DELETE FROM address WHERE parent = ?", (id,))
+            self._run("DELETE FROM reference WHERE child = ?", (id,))
+            self._run(f"DELETE FROM label WHERE node = ? AND kind < {IS_OWN}", (id,))
+        self._add(id, MATCHES, node.matches)
+        self._add(id, IS_LOCAL, [node.creator] if node.creator else ())
         self._db.executemany("INSERT OR IGNORE INTO reference VALUES (?, ?, ?)", [(id, *e) for e in node.references])
-        self._set_addresses(id, set(node.addresses))
-        return parents
+        self._db.executemany("INSERT OR IGNORE INTO address VALUES (?, ?)", [(id, name) for name in node.addresses])
+        for name in had.symmetric_difference(node.addresses):
+            following = self._run("SELECT child FROM reference WHERE name = ? AND follows = 1", (name,))
+            children.update(child for (child,) in following)
 
-    def _set_addresses(self, id: int, addresses: set[str]) -> None:
-        """The rows that gain or lose their parent by this are in doubt."""
-        run = self._db.execute
-        had = {name for (name,) in run("SELECT name FROM address WHERE parent = ?", (id,))}
-        for name in had ^ addresses:
-            run("INSERT OR IGNORE INTO doubt SELECT child FROM reference WHERE name = ? AND follows = 1", (name,))
-            if name in had:
-                run("DELETE FROM address WHERE parent = ? AND name = ?", (id, name))
-            else:
-                run("INSERT INTO address VALUES (?, ?)", (id, name))
+    def _owners(self, id: int) -> Sites:
+        matching, local = self._labels(id, MATCHES) - {EVERY_SITE}, self._labels(id, IS_LOCAL)
+        is_local_orphan = local and not self._run("SELECT 1 FROM followed WHERE start = ? LIMIT 1", (id,)).fetchone()
+        return matching | local if is_local_orphan else matching
 
-    def is_outside(self, entity: str, key: str) -> bool:
-        """Return whether it knows the row, and that is no member."""
-        query = "SELECT 1 FROM node WHERE entity = ? AND key = ? AND digest IS NOT NULL AND NOT is_member"
-        return self._db.execute(query, (entity, key)).fetchone() is not None
+    def _needers(self, id: int) -> Sites:
+        return self._labels(id, IS_OWN) | self._labels(id, MATCHES)
 
-    def has_departures(self) -> bool:
-        """Return whether any of the `moves` takes an existing row out of the subset."""
-        query = "SELECT 1 FROM node WHERE is_member != stored AND digest IS NOT NULL AND NOT is_member LIMIT 1"
-        return self._db.execute(query).fetchone() is not None
+    def _spread(
+        self,
+        kind: int,
+        doubted: set[int],
+        changed: set[int],
+        causes: Callable[[int], Sites],
+        onward: str,
+        backward: str,
+    ) -> dict[int, Sites]:
+        """Clear the labels that may have rested on the doubted rows, and set those again that have a cause.
 
-    def moves(self, most: int) -> list[Move]:
-        """Return some of those that the store lacks.  They come again until `note_moves` has got them."""
-        columns = "entity, key, is_member, digest IS NOT NULL, by_edit IS 1"
-        query = f"SELECT {columns} FROM node WHERE is_member != stored LIMIT ?"
-        return list(map(Move._make, self._db.execute(query, (most,))))
+        A row has a label for one of its `causes`, or from a row that leads `onward` to it.  Returns the differences.
+        """
+        cleared: dict[int, Sites] = defaultdict(set)
+        stack = [(id, set(self._labels(id, kind))) for id in doubted]
+        while stack:
+            id, sites = stack.pop()
+            if sites and (lost := (sites & self._labels(id, kind)) - causes(id)):
+                rows = [(id, kind, site) for site in lost]
+                self._db.executemany("DELETE FROM label WHERE node = ? AND kind = ? AND site = ?", rows)
+                self._labels(id, kind).difference_update(lost)
+                cleared[id] |= lost
+                stack += [(each, lost) for each in self._step(onward, id)]
 
-    def note_moves(self, moves: Sequence[Move]) -> None:
-        names = [(each.entity, each.key) for each in moves]
-        self._db.executemany("UPDATE node SET stored = is_member WHERE entity = ? AND key = ?", names)
-        self._db.executemany("DELETE FROM node WHERE entity = ? AND key = ? AND digest IS NULL", names)
+        source = f"FROM {backward} CROSS JOIN label ON node = end AND kind = {kind} WHERE start = ?"
+        for id in doubted | cleared.keys():
+            if kind == IS_OWN or id in changed:
+                inherited = {site for (site,) in self._run(f"SELECT DISTINCT site {source}", (id,))}
+            else:  # a parent can have a million children, and the first one that still needs it is enough
+                query = f"SELECT 1 {source} AND site = ? LIMIT 1"
+                inherited = {site for site in cleared.get(id, ()) if self._run(query, (id, site)).fetchone()}
+            stack.append((id, causes(id) | inherited))
+        for id in changed:  # its new parents lack the labels that it has kept
+            if kept := set(self._labels(id, kind)):
+                stack += [(each, kept) for each in self._step(onward, id)]
+
+        added: dict[int, Sites] = defaultdict(set)
+        while stack:
+            id, sites = stack.pop()
+            if sites and (gained := sites - self._labels(id, kind)):
+                self._add(id, kind, gained)
+                added[id] |= gained
+                stack += [(each, gained) for each in self._step(onward, id)]
+        return {id: sites for id in cleared.keys() | added.keys() if (sites := cleared[id] ^ added[id])}
+
+    def _labels(self, id: int, kind: int) -> Sites:
+        if id not in self._cached:
+            self._cached[id] = [set() for _ in KINDS]
+            for each, site in self._run("SELECT kind, site FROM label WHERE node = ?", (id,)):
+                self._cached[id][each].add(site)
+        return self._cached[id][kind]
+
+    def _add(self, id: int, kind: int, sites: Collection[str]) -> None:
+        if sites:
+            self._labels(id, kind).update(sites)
+            self._db.executemany("INSERT INTO label VALUES (?, ?, ?)", [(id, kind, site) for site in sites])
+
+    def _step(self, view: str, id: int) -> list[int]:
+        return [end for (end,) in self._run(f"SELECT end FROM {view} WHERE start = ?", (id,))]

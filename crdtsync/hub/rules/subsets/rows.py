@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import chain
 
 from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.kit.json_null import parsed
 from crdtsync.hub.mapping.mapper import NULL_PART
 from crdtsync.hub.records.members import TableRule
-from crdtsync.hub.records.stored import read_merged, read_published
+from crdtsync.hub.records.stored import read_creator, read_merged, read_published
 from crdtsync.hub.rules.privacy.joins import Join, Row, Texts, key_fields, row_of, texts
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Node
 from crdtsync.hub.rules.subsets.shape import Shape, origins
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -18,6 +19,8 @@ from crdtsync.hub.store.links.edit import INITIAL
 from crdtsync.hub.store.state import State
 
 IGNORING_CASE = ("mysql", "mariadb")  # their usual collations let 'ab' refer to 'AB '
+
+Matching = Callable[[str, Row], tuple[str, ...]]  # takes an entity and a row, and returns `Node.matches`
 
 
 def matches(rule: TableRule, row: Row) -> bool:
@@ -43,12 +46,21 @@ class RowReader:
         record = read_published(packed)
         return row_of(self._keys[entity], key, record.values) if record.exists or record.values else None
 
-    def edges(self, shape: Shape, entity: str, row: Row) -> tuple[list[str], list[tuple[str, bool]]]:
-        """Return the addresses by which others may refer to a row, and those of its parents with whether it follows."""
+    def node(self, shape: Shape, entity: str, key: str, packed: bytes | None, matching: Matching) -> Node | None:
+        """Return what the graph has to know of a record."""
+        if packed is None or (row := self.row(entity, key, packed)) is None:
+            return None
+        rule = shape.rules[entity]
+        creator = read_creator(packed) if rule.is_divided and not rule.fields else ""
+        return self.node_of_row(shape, entity, row, matching)._replace(creator=creator)
+
+    def node_of_row(self, shape: Shape, entity: str, row: Row, matching: Matching) -> Node:
         own = ((join, texts(row, join.referenced)) for join in shape.referring.get(entity, ()))
         parents = ((join, join.values_in(row)) for join in shape.joins[entity])
         addresses = [self._address(join, found) for join, found in own if found]
-        return addresses, [(self._address(join, found), shape.follows(join)) for join, found in parents if found]
+        references = [(self._address(join, found), shape.follows(join)) for join, found in parents if found]
+        sites = matching(entity, row) if shape.rules[entity].is_divided else (EVERY_SITE,)
+        return Node(sites, "", addresses, references)
 
     def _address(self, join: Join, values: Texts) -> str:
         if join.parent in self._ignoring_case:

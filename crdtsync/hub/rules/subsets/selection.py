@@ -14,7 +14,9 @@ from collections.abc import Callable, Iterator
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
 from crdtsync.hub.records.stored import read_creator
-from crdtsync.hub.rules.subsets.graph import Graph, Move, Node
+from crdtsync.hub.rules.privacy.joins import Row
+from crdtsync.hub.rules.subsets.graph import Node
+from crdtsync.hub.rules.subsets.moves import Move, Moves
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, is_edited, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Tables
 from crdtsync.hub.spec import HubConfig
@@ -35,7 +37,7 @@ class Selection:
         self._config, self._store, self._system, self._log = config, store, system, ChangeLog(store)
         self._condition = config.systems[system].subset
         self._reader, self._filling = RowReader(config), Filling(config, store)
-        self.members, self.graph, self.shape = Members(store, system), Graph(), Shape({}, {})
+        self.members, self.moves, self.shape = Members(store, system), Moves(system), Shape({}, {})
         self._cursors: list[Cursor] = []
 
     # -- the tables
@@ -70,16 +72,16 @@ class Selection:
 
         Under the same condition, the members can only have changed through edits that the last graph has not followed.
         """
-        self.graph, self.shape, is_edit = Graph(), shape, bool(self._rules_under_condition())
+        self.moves, self.shape, is_edit = Moves(self._system), shape, bool(self._rules_under_condition())
         self._cursors = [Cursor.at_end(self._log, entity, self._store.clock.time()) for entity in shape.joins]
         for entity in shape.joins:
             was_whole = shape.rules[entity].is_divided and not self.members.is_divided(entity)
             for keys in chunks(self.members.keys(entity), KEYS_AT_ONCE):
-                self.graph.note_stored(entity, keys, is_certain=True)
+                self.moves.note_stored(entity, keys, is_certain=True)
                 yield
             prefix = state.merged_prefix(entity)
             for keys in chunks((each.removeprefix(prefix) for each in self._store.bucket.keys(prefix)), KEYS_AT_ONCE):
-                self.graph.note_stored(entity, keys if was_whole else (), is_certain=False)
+                self.moves.note_stored(entity, keys if was_whole else (), is_certain=False)
                 self._read(entity, self._rows(entity, keys), is_edit=is_edit)
                 yield
         while self.store_moves(note):
@@ -104,12 +106,12 @@ class Selection:
 
     def store_moves(self, note: NoteMoves) -> bool:
         """Store some of the graph's changes.  Returns whether there were any."""
-        moves = self.graph.moves(KEYS_AT_ONCE)
+        moves = self.moves.unstored(KEYS_AT_ONCE)
         for entity, some in grouped(moves, lambda move: move.entity).items():
             note(entity, [each for each in some if each.exists])
             added = (each.key for each in some if each.is_member)
             self.members.update(entity, added, (each.key for each in some if not each.is_member))
-        self.graph.note_moves(moves)
+        self.moves.note_moves(moves)
         return bool(moves)
 
     def _rows(self, entity: str, keys: list[str]) -> dict[str, bytes | None]:
@@ -122,16 +124,17 @@ class Selection:
         causes = dict.fromkeys(nodes, is_edit)
         if self._store.node.config.is_site:
             for key, leaving in zip(rows, sites.leaving(self._store, entity, list(rows)), strict=True):
-                if (node := nodes[key]) is not None:
-                    nodes[key] = Node(leaving is None, False, node.is_whole, [], [])
+                if nodes[key] is not None:
+                    is_member = leaving is None or not self.shape.rules[entity].is_divided
+                    nodes[key] = Node((self._system,) if is_member else (), "", [], [])
                     causes[key] = is_edit if leaving is None else leaving.by_edit
         for by_edit, keys in grouped(nodes, causes.__getitem__).items():
             some = {key: nodes[key] for key in keys}
-            self.graph.update(entity, some, some.keys() & entered if are_changes else (), is_edit=by_edit)
+            self.moves.update(entity, some, some.keys() & entered if are_changes else (), is_edit=by_edit)
+
+    def _matching(self, entity: str, row: Row) -> tuple[str, ...]:
+        return (self._system,) if matches(self.shape.rules[entity], row) else ()
 
     def _node(self, entity: str, key: str, packed: bytes | None) -> Node | None:
-        if packed is None or (row := self._reader.row(entity, key, packed)) is None:
-            return None
-        rule = self.shape.rules[entity]
-        is_local = rule.is_divided and not rule.fields and read_creator(packed) == self._system
-        return Node(matches(rule, row), is_local, not rule.is_divided, *self._reader.edges(self.shape, entity, row))
+        node = self._reader.node(self.shape, entity, key, packed, self._matching)
+        return node if node is None or node.creator in ("", self._system) else node._replace(creator="")

@@ -20,7 +20,7 @@ from functools import partial
 from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.rules.migrations.models import MODELS
-from crdtsync.hub.rules.subsets.graph import Move
+from crdtsync.hub.rules.subsets.moves import Move
 from crdtsync.hub.rules.subsets.selection import KEYS_AT_ONCE, Selection
 from crdtsync.hub.rules.subsets.shape import Shape, Unusable, origins, stored_tables
 from crdtsync.hub.spec import Flow
@@ -157,7 +157,7 @@ class Subset:
             for due in dues.values():
                 due.has_more = True
             return False
-        if self._awaited is None and (self._needs_log or self._has_removals or self._selection.graph.has_departures()):
+        if self._awaited is None and (self._needs_log or self._has_removals or self._selection.moves.has_departures()):
             self._awaited, self._needs_log, self._has_removals = self._source.unread_moment(), False, False
         if self._awaited is None:
             return True
@@ -179,7 +179,7 @@ class Subset:
         The flows that are `copying` may always remove rows, since a changed file needs no departure to remove one.
         """
         is_current = self._follow(math.inf)
-        if is_current and (self._awaited is not None or self._selection.graph.has_departures()):
+        if is_current and (self._awaited is not None or self._selection.moves.has_departures()):
             self._clear |= dues.keys()
         self._clear, self._awaited = self._clear | copying, None
         note = partial(self._note_moves, {name: set(due.keys) for name, due in dues.items()})
@@ -234,10 +234,10 @@ class Subset:
 
         Raises MustWait for a while unless the system's edits of them `are_merged`.
         """
-        graph, is_clear, self._has_removals = self._selection.graph, flow.name in self._clear, True
+        moves, is_clear, self._has_removals = self._selection.moves, flow.name in self._clear, True
         if is_clear and not are_merged:
             self.call_off_removals(UNMERGED_ATTEMPTS)
-        postponed = [key for key in keys if not (is_clear and graph.is_outside(flow.entity, key))]
+        postponed = [key for key in keys if not (is_clear and moves.is_outside(flow.entity, key))]
         self._add_list(flow, postponed)
         return set(postponed)
 
