@@ -17,6 +17,7 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `unmerged`       | what a branch has edited since the record's last merge                       |
 | `rivals`         | what nodes have written concurrently for a record, as around a failover      |
 | `places`         | under which key a system has a record, while a rename has not reached it     |
+| `sent_moves`     | the changes of keys of the hub's last transaction, until their echoes come   |
 | `rival_places`   | the places that nodes have changed concurrently                              |
 | `rival_renames`  | which of the former node's renames a successor has yet to repeat             |
 | `key_requests`   | the new keys that a site has asked the office for                            |

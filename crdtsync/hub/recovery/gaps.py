@@ -11,6 +11,7 @@ from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.sent_moves import SentMoves
 from crdtsync.hub.recovery.observer import is_observed
 from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, note_refill, open_gap
 from crdtsync.hub.spec import Flow, HubConfig
@@ -66,7 +67,7 @@ class Gaps:
         self._written = [route.flow for route in routes if route.two_way and route.exact and route.flow.backfill]
         self._document_parts = _document_parts(config, [route for route in routes if route.two_way and route.exact])
         self._moved_at = self._read_until = 0.0
-        self._routes = routes
+        self._routes, self._moves = routes, SentMoves(store, routes[0].flow.system if routes else "")
         self.noted_at = self._started  # no gap is later
         self.is_comparing = False  # a pass over a table with a gap is under way
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
@@ -105,6 +106,9 @@ class Gaps:
         if gap.kind == "failover" and self._scanned_at:  # the connector knows only how far the stream has read
             gap = Gap(MAY_LACK_SCANNED, "restored", gap.resource)
         reason = self._config.redact(gap.reason)
+        if not (gap.resource or gap.is_log_whole):
+            with self._lock:
+                self._moves.note_gap()
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)
         # Other gaps, as after a migration or a cascade, can have begun long before they are reported.
@@ -217,7 +221,7 @@ class Gaps:
     def screen(self, events: list[Event]) -> list[Event]:
         """Return the events without those that are held back.  Raises Unavailable."""
         if self._written:
-            events = self._without_old_log(events)
+            events = self._without_old_log(self._without_unplaced(events))
         if self.unread:
             events = self._without_unread(events)
         if self._brakes:
@@ -239,6 +243,14 @@ class Gaps:
             is_old = gap is not None and gap.at_takeover and self._read_until < gap.since and is_observed(route, gap)
             (passed if is_old else read).add(route.flow.resource)
         return [event for event in events if event.resource not in passed - read] if passed else events
+
+    def _without_unplaced(self, events: list[Event]) -> list[Event]:
+        """The gap of a table goes on until it is known whether the hub's own moves in it were committed."""
+        if not (events and self._moves.has_gap):
+            return events
+        moved = (each.flow for each in self._routes if self._moves.has_unshown(each))
+        resources = {flow.resource for flow in moved if flow.name in self.verified}
+        return [event for event in events if event.resource not in resources]
 
     def _without_unread(self, events: list[Event]) -> list[Event]:
         unread = self.unread

@@ -9,12 +9,11 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.proofs import key_fields
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import cascades
-from crdtsync.hub.store.links import gaps, observation, pending_writes
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot
+from crdtsync.hub.stages.edits.key_changes import finish_unechoed_move
+from crdtsync.hub.store.links import gaps
 
 
 class LinkNotes:
@@ -55,22 +54,6 @@ class LinkNotes:
                             record.dirty[route.link_prefix] = route.rules
                             record.touch(marked)
 
-    def has_unknown_move(self, row_at: Callable[[str], Snapshot | None]) -> bool:
-        """Return whether a row that was due to move may have done so.
-
-        That is so if the row under its new key has one of its values, which the row under its old key no longer has.
-        """
-        route, work = self._side.route, Work(self._pipeline.state)
-        places = Places(work, route)
-        for key in places.all_keys():
-            if (old := places.get(key).location) and (former := row_at(old)) and (row := row_at(key)):
-                link = work.link(work.record(route.flow.entity, key), route.link_prefix)
-                had, has = (route.mapper.fields.comparable(key, each, link.known) for each in (former, row))
-                names = has.keys() - key_fields(route)
-                if any(link.has(name, has[name]) and not link.has(name, had.get(name)) for name in names):
-                    return True
-        return False
-
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.
 
@@ -89,19 +72,5 @@ class LinkNotes:
                         continue
                     if key in missed:
                         places.abandon_move(key)
-                        continue
-                    if not move.to and route.exact:
-                        self._note_deletion(work, places.records_at(key))
-                    places.finish_move(key, move.to)
-
-    def _note_deletion(self, work: Work, keys: list[str]) -> None:
-        """Do what the echo of the hub's deletion of a row would have done to its records' links.
-
-        A new record with such a key inherits the link, and would be deleted if that still claimed the row.
-        """
-        route = self._side.route
-        for record in work.records(route.flow.entity, keys):
-            link = work.link(record, route.link_prefix)
-            pending_writes.take_echo(link, EXISTS, True)  # that of the creation may be lost too
-            observation.observe(link, route.rules, {EXISTS: False}, link.version, work.clock.time(), own=True)
-            record.dirty[route.link_prefix] = route.rules
+                    else:
+                        finish_unechoed_move(work, route, key, move.to)

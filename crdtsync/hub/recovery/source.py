@@ -6,12 +6,11 @@ import dataclasses
 from collections import deque
 from contextlib import suppress
 
-from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.connector import Event
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.places import Places, present_key
-from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import unanswered_increments
 from crdtsync.hub.recovery.changed_keys import find_similar_rows
@@ -19,7 +18,7 @@ from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
 from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
-from crdtsync.hub.recovery.open_gaps import WITHIN_TRANSACTIONS, OpenGap, note_former_keys, note_gap, note_older_dump
+from crdtsync.hub.recovery.open_gaps import WITHIN_TRANSACTIONS, OpenGap, note_former_keys, note_older_dump
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.remainders import Remainders
 from crdtsync.hub.recovery.rollbacks import LoadedTable
@@ -27,13 +26,12 @@ from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
-from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, Snapshot
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
 
 HELD_ROWS_MAX = 5000  # that wait for the end of the listing, which shows an older dump or a change of key
-UNKNOWN_MOVE = "A log is lost, so the hub cannot tell whether it has exchanged the keys of some rows there."
 NEWCOMER = (
     "The table was loaded from an older dump, and seems to have given this new row the key of a record that the dump "
     "lacks. An answer that keeps the record replaces the row. Then insert the row again under another key, and drop "
@@ -114,20 +112,6 @@ class SourceRecovery(SourcePass):
         if Places(Work(self._job.pipeline.state), self._side.route).any:
             yield from self._timing.catch_up(now := self._clock.time())
             self._notes.finish_moves(now, self._lacks_row)
-            is_log_lost = self._gap.lost_at and self._side.route.two_way and not self._gap.is_only_of_table
-            if is_log_lost and self._notes.has_unknown_move(self._row_at):
-                with self._job.pipeline.lock:
-                    note_gap(self._job.pipeline.state, self._flow.name, "lost", UNKNOWN_MOVE, at_takeover=True)
-                raise Abandoned
-
-    def _row_at(self, key: str) -> Snapshot | None:
-        """Return the fields of the system's row with this key, if it has a valid one."""
-        connector, route = self._job.connector, self._side.route
-        key_data = route.mapper.key_data(Spellings(Work(self._job.pipeline.state), route).of(key))
-        (row,) = connector.look_up(self._flow, [Write(key, key_data, {}, {})]) if connector.can("look_up") else [None]
-        with suppress(Invalid):
-            return None if row is None else route.mapper.read(row.data)
-        return None
 
     # -- the rows that the table has
 

@@ -61,26 +61,36 @@ def test_an_update_of_the_new_row_does_not_keep_the_answer_from_joining_the_two(
     site.until(lambda: rows(erp) == rows(branch) == [("2", "Desk", 20), (key, "Torch", 11)] and not site.status())
 
 
-def test_keys_that_the_hub_may_have_exchanged_in_a_lost_log_mix_no_rows(site, pair):
-    erp, branch = pair
-    swapped = [("1", "Desk", 20), ("2", "Lamp", 10)]
-
-    def lose_answer_and_log(call):
-        if call.server is branch and call.commits and rows(branch) == swapped:
-            site.network.after_call = lambda call: None
-            branch.lose_log()
-            raise Unavailable("The connection was lost.")
-
-    site.network.after_call = lose_answer_and_log
-    with erp.transaction() as transaction:
+def swap_keys(database):
+    with database.transaction() as transaction:
         for old, new in "19", "21", "92":
             transaction.execute(f"UPDATE items SET id = '{new}' WHERE id = '{old}'")
+
+
+@pytest.mark.parametrize("swaps", [1, 2, 3])
+@pytest.mark.parametrize("fate", ["committed", "undone", "answered"])
+def test_keys_that_the_hub_may_have_exchanged_in_a_lost_log_mix_no_rows(site, pair, fate, swaps):
+    erp, branch = pair
+    before, swapped = rows(erp), [("1", "Desk", 20), ("2", "Lamp", 10)]
+    calls = []
+
+    def lose_log(call):
+        if call.server is branch and call.commits and not calls:
+            calls.append(call)
+            branch.lose_log()
+            if fate != "answered":
+                raise Unavailable("The connection was lost.")
+
+    setattr(site.network, "before_call" if fate == "undone" else "after_call", lose_log)
+    swap_keys(erp)
+    site.until(lambda: calls)
+    assert rows(branch) == (before if fate == "undone" else swapped)
+    for _ in range(swaps - 1):
+        swap_keys(erp)
+        site.wait(1)
     site.wait(15)
-    assert rows(erp) == rows(branch) == swapped
-    if site.conflicts():
-        site.answer("hub")
-    site.wait(15)
-    assert (rows(erp), rows(branch), site.status()) == (swapped, swapped, [])
+    expected = swapped if swaps % 2 else before
+    assert (rows(erp), rows(branch), site.conflicts(), site.status()) == (expected, expected, [], [])
 
 
 def test_an_old_dump_does_not_bring_an_old_key_back(site):

@@ -32,6 +32,7 @@ from crdtsync.hub.records.key_requests import (
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places, present_key
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.sent_moves import SentMoves
 from crdtsync.hub.records.stored import read_link
 from crdtsync.hub.records.unmerged import is_merged, new_edits
 from crdtsync.hub.records.work import Work
@@ -59,6 +60,20 @@ class Located(Struct, gc=False):
     refusal: Invalid | None = None  # why the record has not got its new key
     is_placed: bool = False  # the event is about places, so a deletion needs `KeyChanges.finish_deletion`
     is_renamed: bool = False
+
+
+def finish_unechoed_move(work: Work, route: Route, key: str, to: str) -> None:
+    """Do what the echo of the hub's move of a row would have done, or of its deletion if `to` is empty.
+
+    A new record with a deleted one's key inherits the link, and would be deleted if that still claimed the row.
+    """
+    places = Places(work, route)
+    for record in work.records(route.flow.entity, places.records_at(key)) if route.exact and not to else ():
+        link = work.link(record, route.link_prefix)
+        pending_writes.take_echo(link, EXISTS, True)  # that of the creation may be lost too
+        observation.observe(link, route.rules, {EXISTS: False}, link.version, work.clock.time(), own=True)
+        record.dirty[route.link_prefix] = route.rules
+    places.finish_move(key, to)
 
 
 class KeyChanges:
@@ -307,6 +322,12 @@ class KeyChanges:
                 self._advance(work, record_key, arrival)
         self.note_departure(work, origin, arrival)
         work.flush(atomic=True)
+
+    def note_echo(self, work: Work, reading: Reading) -> None:
+        """Call it once an event of the hub's own is located.  It may be that of a move or a removal."""
+        old_key, key = (reading.key, "") if reading.arrival.event.deleted else (reading.old_key, reading.key)
+        if old_key and key is not None:
+            SentMoves(work.state, self._route.flow.system).note_shown(work, self._route, old_key, key)
 
     def _note_new_location(self, work: Work, arrival: Arrival, record_key: str, key: str) -> str:
         """Returns the key that the row has left."""

@@ -66,6 +66,8 @@ class RecordReader:
             located = locate_detail(work, self._owner, reading.key, reading.arrival)
         else:
             located = self._keys.locate(work, reading)
+        if reading.arrival.event.own:
+            self._key_changes.note_echo(work, reading)
         ends_place = located.is_placed and reading.arrival.event.deleted
         if ends_place:
             work.flush()

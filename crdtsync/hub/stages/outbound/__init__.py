@@ -29,6 +29,8 @@
 | `skipped_checks`   | reports stock that is oversold while a trigger's check is skipped         |
 | `items`            | builds a write in the system's shape                                      |
 | `moves`            | changes the keys of a system's rows in place, in an order that frees each |
+| `waves`            | the order in which one transaction moves the rows of a table              |
+| `numbered_moves`   | ends that transaction's moves once its number shows what became of it     |
 | `carried_rows`     | the rows whose keys the database changes along with their parent's        |
 | `spare_keys`       | keys under which a row waits during a swap                                |
 | `replication`      | in a cluster, moves and two-way creations wait for a standby              |

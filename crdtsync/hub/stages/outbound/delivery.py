@@ -125,7 +125,7 @@ class Delivery:
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
         self.plans_at_once |= flow.has_subset and not route.two_way  # it has no window to rewind to
         self._parts, self._pipeline, self.planner, self.source = parts, pipeline, parts.planner, parts.source
-        self._numbers = parts.numbers
+        self.numbers = parts.numbers
         self.gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
         self.writer = Writer(route, self.gate, self.failures, self.worker, parts.source)
         self.replication = Replication(pipeline, route, self.worker)
@@ -170,8 +170,8 @@ class Delivery:
 
     def settle(self) -> None:
         """Find out what has become of earlier deliveries to its system.  A failure is that of all flows."""
-        if self._numbers is not None:
-            self._numbers.settle(self.worker)
+        if self.numbers is not None:
+            self.numbers.settle(self.worker)
 
     def reason_to_wait(self) -> Reason | None:
         """None if it may write now."""
@@ -185,8 +185,8 @@ class Delivery:
         self.failures.look_for_letters()
 
     def close(self) -> None:
-        if self._numbers is not None:
-            self._numbers.note_unanswered(self.flow)
+        if self.numbers is not None:
+            self.numbers.note_unanswered(self.flow)
         self._postponed, self._requested = None, Due()
         self.worker.context.backpressure.note_idle([self.flow.name])
         self.dues.close()
@@ -472,12 +472,12 @@ class Delivery:
     @property
     def has_sent_no_commit(self) -> bool:
         """Return whether a write that has just failed is known to have left nothing.  Ask before `unanswered`."""
-        return self._numbers is not None and self._numbers.has_sent_no_commit(self.flow)
+        return self.numbers is not None and self.numbers.has_sent_no_commit(self.flow)
 
     def unanswered(self, items: list[Item], *, is_undone: bool = False) -> None:
         """`is_undone`: the system is known not to have applied them."""
-        if self._numbers is not None:
-            self._numbers.note_unanswered(self.flow)
+        if self.numbers is not None:
+            self.numbers.note_unanswered(self.flow)
             self.source.note_failed_write(self.flow)
         sent = [item for item in items if not item.error]
         self.planner.unanswered(sent)
@@ -487,8 +487,8 @@ class Delivery:
     @contextmanager
     def _sending(self) -> Iterator[None]:
         with self._blamed():
-            if self._numbers is not None:
-                self._numbers.note_sending(self.flow, self.worker)
+            if self.numbers is not None:
+                self.numbers.note_sending(self.flow, self.worker)
             yield
 
     @contextmanager
@@ -504,8 +504,8 @@ class Delivery:
             self._note_confirmed()
 
     def _note_confirmed(self) -> None:
-        if self._numbers is not None:
-            self._numbers.note_confirmed(self.flow)
+        if self.numbers is not None:
+            self.numbers.note_confirmed(self.flow)
 
     @contextmanager
     def _blamed(self) -> Iterator[None]:

@@ -28,6 +28,7 @@ from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.outbound.numbered_moves import NumberedMoves
 from crdtsync.hub.store.logs.delivery_numbers import GONE_BACK, PER_TERM, StoredNumbers
 from crdtsync.hub.tasks.lifecycle import conditions
 from crdtsync.hub.tasks.lifecycle.conditions import Reason
@@ -43,6 +44,11 @@ class _Series:
         self.hub = ""  # empty while the database stores no numbers
         self.last = 0
 
+    def take(self) -> int:
+        """Hold the lock."""
+        self.last += 1
+        return self.last
+
 
 class _Writer(Sender):
     """One thread that delivers.  Its commits follow each other, so one row of the database can hold their numbers."""
@@ -54,11 +60,12 @@ class _Writer(Sender):
         self.least = 0  # the database has at least this number
         self.taken = 0  # its last number
         self.applied = 0  # its last number that counts as applied, whatever the database has
+        self.reserved = 0  # the number of its next commit, if that was stored beforehand
 
     def _take(self) -> list[DeliveryNumber]:
         series = self._series
         with series.lock:
-            self.taken = series.last = series.last + 1
+            self.taken = self.reserved or series.take()
             is_numbered = series.hub and self.sending
             return [DeliveryNumber(series.hub, self.place, self.least, self.taken)] if is_numbered else []
 
@@ -105,6 +112,7 @@ class Numbers:
         self._known_at_start = {0, self._stored.term * PER_TERM, *self._stored.committed(self._hub_id()).values()}
         self._reserved = 0  # the number of the last fence
         self._mismatch_at: float | None = None  # when a fence found one
+        self.moves = NumberedMoves(pipeline, system, source, [pipeline.routes[flow.name] for flow in self._flows])
 
     def covers(self, flow: Flow) -> bool:
         route = self._pipeline.routes[flow.name]
@@ -127,7 +135,8 @@ class Numbers:
         if self._has_numbers:
             worker.connector.delivery_numbers().sender = writer
         if flow.name not in self._attempts:
-            self._attempts[flow.name] = _Attempt(flow, writer, self._series.last, bool(self._series.hub))
+            after = writer.reserved - 1 if writer.reserved else self._series.last
+            self._attempts[flow.name] = _Attempt(flow, writer, after, bool(self._series.hub))
             writer.sending.add(flow.name)
         self._note_outcome(flow, is_known=False)
 
@@ -160,6 +169,29 @@ class Numbers:
         else:
             self._source.await_log(flow)
 
+    # -- a transaction that changes keys
+
+    @property
+    def are_stored(self) -> bool:
+        """Whether the database stores the numbers."""
+        return bool(self._series.hub)
+
+    def begin_moves(self, moves: Mapping[str, Mapping[str, str]]) -> int:
+        """Store the moves of a transaction, and return the number for `sending_moves`; see `SentMoves.begin`."""
+        with self._series.lock:
+            number = self._series.take()
+        self.moves.begin(number, moves)
+        return number
+
+    @contextmanager
+    def sending_moves(self, worker: Worker, number: int) -> Iterator[None]:
+        writer = self._writers[(worker.lender or worker).lane]
+        writer.reserved = number
+        try:
+            yield
+        finally:
+            writer.reserved = 0
+
     # -- fences
 
     def settle(self, worker: Worker) -> None:
@@ -168,8 +200,12 @@ class Numbers:
             return
         try:
             is_retry = self._pipeline.clock.monotonic() >= self._retry_at and self._hub_id()
-            if self._is_starting or self._unanswered or is_retry:
+            moves = self.moves.awaiting_fence
+            if self._is_starting or self._unanswered or is_retry or moves:
                 self._fence(worker.connector)
+            if moves:
+                self.moves.note_fenced(moves)
+            self.moves.end_if_read()
             if self._mismatch_at is not None and self._source.has_read_until(self._mismatch_at):
                 self._report_mismatch(worker)
         finally:
@@ -201,6 +237,7 @@ class Numbers:
 
     def _reserve(self, committed: Mapping[int, int], found: Mapping[int, int]) -> int:
         self._stored.compare(found, committed, None)  # now, since the fence erases the sign of a restore
+        self.moves.note_found(found.values())
         highest = max(found.values(), default=0)
         self._reserved = self._stored.begin_term(max(highest, self._series.last))
         return self._reserved

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from functools import cached_property
+from functools import cached_property, partial
 
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.mirrors import copying_flows, pace
@@ -15,6 +15,7 @@ from crdtsync.hub.stages.outbound.checked.moves import Moves
 from crdtsync.hub.stages.outbound.checked.referrers import Referrers
 from crdtsync.hub.stages.outbound.checked.transaction import CheckedTransaction
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.numbers import Numbers
 from crdtsync.hub.stages.outbound.ordered.grouping import Grouping
 from crdtsync.hub.stages.outbound.ordered.moving_parents import parent_keys
 from crdtsync.hub.stages.outbound.ordered.reused_values import creation_of
@@ -32,31 +33,30 @@ class CheckedGrouping(Grouping):
     transaction_class = CheckedTransaction
     _moves: Mapping[str, Moves] = {}  # by flow, until the turn's first batch has taken them
     _moving: CheckedTransaction | None = None  # the batch that has taken them, until it is written
-    _moved_at = 0.0  # of the last commit with moves, until the log has brought their echoes
     _failures = 0  # of transactions with moves, in a row
     _ordered_until = 0.0
 
     def _take_changes(self, dues: Dues, *, is_time: bool) -> bool:
         """The places show the old keys until the echoes are read, so nothing can be planned before."""
-        if self._moved_at and not self._system[0].source.has_read_until(self._moved_at):
+        if self._numbers and not self._numbers.moves.end_if_read():
             for each, due in dues.items():
                 each.postpone_all(due)
             return False
-        self._moved_at, unread = 0, self._pipeline.unread_moves
+        unread = self._pipeline.unread_moves
         # After a restart or a write without an answer, a flow has a reason to wait until its echoes are read.
         if unread.is_about(self._worker.system) and not any(each.reason_to_wait() for each in self._system):
             unread.end()
         return super()._take_changes(dues, is_time=is_time)
 
     def _renaming(self, dues: Dues) -> list[Delivery]:
-        if not self._moves_along:
+        if self._numbers is None:
             return super()._renaming(dues)
         self._pipeline.follow_renames()
         self._moves, work = {}, Work(self._pipeline.state)
         placed = {each: each.mover for each in dues if each.mover and Places(work, each.route).any}
-        if self._moved_at:
+        if self._numbers.moves.are_open:
             return []
-        if not placed or self._clock.monotonic() < self._ordered_until:
+        if not (placed and self._numbers.are_stored) or self._clock.monotonic() < self._ordered_until:
             return super()._renaming(dues)
         if not self._is_between and all(each.writes_present for each in dues):
             return []
@@ -82,11 +82,12 @@ class CheckedGrouping(Grouping):
         return []
 
     @cached_property
-    def _moves_along(self) -> bool:
-        """Whether one transaction has all flows, and echoes show if its moves were made.  A repeat would swap twice."""
+    def _numbers(self) -> Numbers | None:
+        """None unless one transaction has all flows, and echoes show where its moves have left the rows."""
         config = self._pipeline.config
         flows = copying_flows(config, self._worker.system)
-        return all(config.two_way(flow) and not flow.rate and pace(flow) == pace(flows[0]) for flow in flows)
+        is_one = all(config.two_way(flow) and not flow.rate and pace(flow) == pace(flows[0]) for flow in flows)
+        return self._system[0].numbers if is_one else None
 
     def _can_hold_renames(self, delivery: Delivery) -> bool:
         """Whether this node makes all renames of a flow's records, and for logs that can wait; see `UnreadMoves`."""
@@ -130,8 +131,10 @@ class CheckedGrouping(Grouping):
         batch.referrers = Referrers(self._pipeline, batch.tables, self._system)
         batch.unread_moves = self._pipeline.unread_moves
         batch.moves, self._moves = self._moves, {}
-        if batch.moves:  # a node that lacked the places would take the echoes for the application's
-            self._pipeline.state.node.sync()
+        if batch.moves and self._numbers:
+            new_keys = {batch.parts[flow].delivery.route.places: each.new_keys for flow, each in batch.moves.items()}
+            batch.numbered = partial(self._numbers.sending_moves, self._worker, self._numbers.begin_moves(new_keys))
+            self._pipeline.state.node.sync()  # a node that lacked the moves would take the echoes for the application's
             self._moving = batch
         for flow, moves in batch.moves.items():
             part = batch.parts[flow]
@@ -147,26 +150,30 @@ class CheckedGrouping(Grouping):
         is_in_way = self._overtaking and batch.giving_way and self._overtaking.has_waited_again(batch.giving_way)
         if not batch.has_failed and (batch.awaits_moving_row or not (is_in_way or super().sets_aside(batch))):
             return False
-        for moves in batch.moves.values():
-            moves.abandon()
         self._failures += 1
         self._ordered_until = self._clock.monotonic() + min(self._failures * ORDERED_SECONDS, ORDERED_SECONDS_MAX)
         return True
 
     def note_written(self, batch: Batch) -> None:
         assert isinstance(batch, CheckedTransaction)
-        if batch.moves:
-            self._failures, self._moving, self._moved_at = 0, None, self._system[0].source.unread_moment()
+        if batch.moves and self._numbers:
+            self._failures, self._moving = 0, None
+            self._numbers.moves.note_committed()
         super().note_written(batch)
 
     def close(self) -> None:
         """Let the other logs go on if no row has moved.  They would else wait for as long as a row is locked."""
         super().close()
         batch, self._moving = self._moving, None
-        if batch is not None and batch.has_given_way and not self._worker.stopping:
-            with self._pipeline.lock:
-                if self._pipeline.unread_moves.is_about(self._worker.system):
-                    self._pipeline.unread_moves.end()
+        if batch is None or self._numbers is None:
+            return
+        if self._worker.stopping or not (batch.has_given_way or batch.has_failed):
+            self._numbers.moves.note_unanswered()
+            return
+        with self._pipeline.lock:
+            self._numbers.moves.note_undone()
+            if self._pipeline.unread_moves.is_about(self._worker.system):
+                self._pipeline.unread_moves.end()
 
     def cures(self, dues: Dues) -> Iterator[Piece]:
-        return iter(()) if self._moved_at else super().cures(dues)
+        return iter(()) if self._numbers and self._numbers.moves.are_open else super().cures(dues)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import chain
 
 from crdtsync.hub.connector import BrokenReference, Connector, Result, TransactionRefused, Unavailable
@@ -24,6 +24,7 @@ class CheckedTransaction(Transaction):
     referrers: Referrers
     unread_moves: UnreadMoves
     moves: Mapping[str, Moves]  # by flow
+    numbered: Callable[[], AbstractContextManager[None]] = nullcontext  # in it, a commit has the number of the moves
     has_failed = False  # its moves have to be made apart, so it has left nothing and is not tried again
     has_given_way = False  # its last attempt has met a lock, and has left nothing
     _is_unchecked = False
@@ -65,10 +66,9 @@ class CheckedTransaction(Transaction):
             obstacle = connector().mirror_obstacle(self.flows)
             for part in self.parts.values():
                 part.delivery.failures.obstacle = obstacle
-            if not obstacle and self._commit_unchecked(connector()):
-                for moves in self.moves.values():
-                    moves.confirm()
-                return
+            with self.numbered():
+                if not obstacle and self._commit_unchecked(connector()):
+                    return
         if self.moves:
             self.has_failed = self.is_postponed = True
         else:
