@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.rules.migrations.changes import Change, Kind
@@ -18,8 +17,7 @@ from crdtsync.hub.rules.migrations.holds import Hold, load_holds
 from crdtsync.hub.rules.migrations.models import TableModel, load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.state import DEAD_LETTERS, State
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import conditions
 
 
@@ -59,21 +57,6 @@ class KeylessCopies:
             return False
         own = load_model(self._store, flow.system, hold.table)
         return own is not None and self.hold_after(hold, flow, (), own) is None
-
-    def report_unread(self, hold: Hold, flow: Flow, events: Sequence[Event]) -> None:
-        """Call it with the events that a hold drops.  Only a comparison would find their deletions.
-
-        A table that the hub has created is saved and copied again.
-        """
-        if hold.condition != conditions.LOST_COLUMN.name or flow.verify or is_created_by_hub(self._store, flow):
-            return
-        if any(each.resource == flow.resource and not each.own and each.type != "insert" for each in events):
-            reason = (
-                f"{flow.system} has deleted or updated rows of {flow.resource} while the hub could not read that "
-                "table. Their old versions come back once it can. Delete those then, and drop this report."
-            )
-            letter = dead_letters.report(self._store.clock.time(), flow, "", reason)
-            self._store.rows.put(DEAD_LETTERS + letter["id"], letter)
 
     def _is_following(self, flow: Flow) -> bool:
         """Return whether the hub is repeating a migration in the copy.  That lasts until the stream has seen a drop."""

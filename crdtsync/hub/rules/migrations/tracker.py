@@ -189,8 +189,6 @@ class Tracker:
         Nothing else shows that such a deletion has found its row; see `recopying/undelivered.py`.
         """
         held = {flow.resource: flow for flow in self._flows if flow.name in self.held}
-        for flow in held.values():
-            self._keyless_copies.report_unread(self.held[flow.name], flow, events)
         recopied = (flow for flow in held.values() if self.held[flow.name].condition == conditions.NEW_COPY.name)
         echoed = {flow.resource for flow in recopied if flow.is_keyless}
         return [e for e in events if e.resource not in held or (e.own and e.deleted and e.resource in echoed)]

@@ -2,7 +2,10 @@
 
 Such a row is known by its values, so the drop *shortens* it to another record.  If another database has dropped the
 column too and was compared first, that record exists already.  A row that this table has deleted meanwhile would then
-pass for one that it has yet to get.  So the links are told which shortened rows the table has unless it has changed.
+pass for one that it has yet to get.
+
+So before the comparison, this module notes in the links that the table has a shortened row for each row that its log
+has last shown.  If the comparison then misses such a row, the table has deleted it.
 """
 
 from __future__ import annotations
