@@ -15,6 +15,7 @@ from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, incidents, remembered, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
 from crdtsync.hub.records.stored import has_values
+from crdtsync.hub.rules.migrations.emptied_columns import valued_rows
 from crdtsync.hub.runtime.alerts import figures
 from crdtsync.hub.runtime.counters import obstacle_in_values
 from crdtsync.hub.spec import Flow, HubConfig
@@ -62,6 +63,7 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         views.questions,
         has_record,
         has_values,
+        valued_rows,
         obstacle_in_values,
     )
 }

@@ -16,6 +16,7 @@ from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.config import added, load
 from crdtsync.hub.config.counters import ANSWERS
 from crdtsync.hub.config.sites import office
+from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.relay.task import pass_last_heartbeat_on, relay
 from crdtsync.hub.rules.ids.new_references import note_new_references
 from crdtsync.hub.rules.ids.origins import store_origins
@@ -125,7 +126,7 @@ class Hub:
         config = file if file.partition is not None else layout.main_part(file)
         self.node, self.config, self.pipeline = node, file, Pipeline(node, config, spans_for(config, node.name))
         self.pipeline.state.hub_node = node.name if config.partition is None else ""
-        self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats, self.pipeline.routes)
+        self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats, in_partition)
         self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
         self._adopt()
         upgrade.leave_format_1(self.pipeline)

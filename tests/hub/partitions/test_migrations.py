@@ -109,3 +109,47 @@ def test_a_doubtful_rename_holds_the_table_until_a_person_answers(database, hub)
     actions.resolve(store, question["id"], by="ann", reason="It is one.", side="a", wait=SECONDS)
     has_only(b, "note, email", ("second", None))
     becomes_healthy(store)
+
+
+def start_two_sqlite_sites(database, hub):
+    a, b, text = prepare(database, "sqlite", two_way=True)
+    for each in a, b:
+        each.run("ALTER TABLE person ADD size int")
+    a.run("UPDATE person SET size = 5")
+    running = hub(text)
+    has_only(b, "note, size", ("first", 5))
+    becomes_healthy(running.pipeline.state)
+    return a, b, text, running
+
+
+def test_a_sqlite_database_that_has_added_a_column_again_unnoticed_asks(database, hub):
+    a, b, text, running = start_two_sqlite_sites(database, hub)
+    a.run("UPDATE person SET size = 6 WHERE id = 0")  # its echo is read after those of the first copy
+    until(lambda: (6,) in b.rows("SELECT size FROM person"), SECONDS)
+    a.run("UPDATE person SET size = 5")
+    has_only(b, "size", (5,))
+    running.stop()
+    b.run("ALTER TABLE person DROP size")
+    b.run("ALTER TABLE person ADD size int")
+    b.run("UPDATE person SET note = 'second' WHERE id = 1")
+    store = hub(text).pipeline.state
+    until(lambda: list(views.questions(store)), SECONDS)
+    (question,) = views.questions(store)
+    assert "size of person has lost its values" in question["cause"]
+    has_only(a, "size", (5,))
+    actions.resolve(store, question["id"], side="hub", by="test", reason="known", wait=0)
+    has_only(b, "size", (5,))
+    until(lambda: list(a.rows("SELECT note, size FROM person WHERE id = 1")) == [("second", 5)], SECONDS)
+    becomes_healthy(store)
+
+
+def test_a_migration_beside_a_column_that_has_always_been_empty_asks_nothing(database, hub):
+    a, b, text, running = start_two_sqlite_sites(database, hub)
+    for statement in "ALTER TABLE person ADD spare int", "CREATE INDEX notes ON person (note)":
+        running.stop()
+        for each in a, b:
+            each.run(statement)
+        b.run("UPDATE person SET size = size + 1")
+        running = hub(text)
+        has_only(a, "size", next(iter(b.rows("SELECT size FROM person"))))
+    becomes_healthy(running.pipeline.state)

@@ -13,15 +13,15 @@ keeps its name, and the table is held meanwhile.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
-from itertools import islice
+from functools import cached_property, partial
+from itertools import islice, starmap
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.renames import naming_of
-from crdtsync.hub.config.routes import Route
+from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import Catalogue, Column
 from crdtsync.hub.kit.migrations import BlankColumn
 from crdtsync.hub.records.work import Work
@@ -31,10 +31,14 @@ from crdtsync.hub.rules.migrations.models import TableModel, model_in
 from crdtsync.hub.rules.migrations.values import is_constant_default
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.edit import Version
+from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 
 LOST_IN_REBUILD_MIN = 2  # values.  The application may well clear a single one before the table has triggers again
+RECORDS_AT_ONCE = 500
+
+InPartition = Callable[..., Any]  # `in_partition` of `operations/partitions.py`, which is in a higher layer
 
 
 class Verdict(NamedTuple):
@@ -45,16 +49,45 @@ class Verdict(NamedTuple):
     doubts: list[Doubt]
 
 
+class ValuedRow(NamedTuple):
+    """A row that had its record's value in a field when the hub last read it."""
+
+    key: str
+    version: Version
+    value: Any  # as its link has it
+
+
+def valued_rows(store: State, entity: str, prefix: str, field: str, since: float, after: str) -> tuple[list[Any], str]:
+    """Return the `ValuedRow`s among the next records `after` a key, and the last of those keys, or "" at the end.
+
+    Only the links under `prefix` count that were synced `since` a time.
+    """
+    records, work, found = state.merged_prefix(entity), Work(store), []
+    names = islice(store.bucket.keys(records, after and records + after), RECORDS_AT_ONCE)
+    keys = [name.removeprefix(records) for name in names]
+    for record in work.records(entity, keys):
+        link, value = work.link(record, prefix), record.merged.values.get(field)
+        is_current = link.exists and link.outside is None and link.synced >= since
+        if is_current and value is not None and field in link.known and link.has(field, value):
+            found.append([record.key, link.version, link.known[field]])
+    return found, keys[-1] if keys else ""
+
+
 class EmptiedColumns:
     """Serves one look at a system."""
 
     def __init__(
-        self, config: HubConfig, store: State, routes: Mapping[str, Route], asked: Collection[Doubt], answers: Answers,
-        catalogue: Catalogue | None,
+        self, config: HubConfig, store: State, in_partition: InPartition | None, asked: Collection[Doubt],
+        answers: Answers, catalogue: Catalogue | None,
     ) -> None:  # fmt: skip
         """`asked` are the doubts of the last look.  Without a `catalogue`, the schema is as it was then."""
-        self._catalogue = catalogue
-        self._config, self._store, self._routes, self._asked, self._answers = config, store, routes, asked, answers
+        self._catalogue, self._in_partition = catalogue, in_partition
+        self._config, self._store, self._asked, self._answers = config, store, asked, answers
+
+    @cached_property
+    def _routes(self) -> dict[str, Route]:
+        """The pipeline lacks those of partitioned entities."""
+        return compile_routes(self._config, Cipher.of(self._config), self._store)
 
     def judge(self, flow: Flow, old: TableModel, new: TableModel | None, changes: Collection[Change]) -> Verdict:
         """Call it for a flow that reads a copy, or a table without copies."""
@@ -64,7 +97,8 @@ class EmptiedColumns:
         if not flow.table_like:  # `schema/tables/lost_columns.py` has seen to the drop in a copy
             shown += [e.name for e in changes if e.kind is Kind.COLUMN_RETURNED and self._is_missed(flow, e.name)]
         doubted = [each.name for each in self._asked if each.is_of_values and each.table == old.name]
-        doubted += [name for name in shown if not flow.table_like and self._has_lost_values(flow, old, new, name)]
+        if not flow.table_like:
+            doubted += [name for name in shown if any(self._rows_with_value(flow, old, new, name))]
         if self._catalogue is not None and not old.is_missing:
             is_rebuilt = not new.continues(old)
             for blank in self._catalogue.blank_columns(new.name, sql.key_columns(flow), is_rebuilt=is_rebuilt):
@@ -91,41 +125,43 @@ class EmptiedColumns:
                     return True
         return False
 
-    def _has_lost_values(self, flow: Flow, old: TableModel, new: TableModel, name: str) -> bool:
-        is_unknown = self._config.entities[flow.entity].is_partitioned  # only the partitions have its links
-        return is_unknown or any(self._links_with_value(flow, old, new.table.column(name)))
-
     def _has_lost_unseen(self, flow: Flow, old: TableModel, new: TableModel, blank: BlankColumn, least: int) -> bool:
         """Return whether so many rows lack a value that they had at their last recorded change."""
         from crdtsync.hub.rules.ids.translator import Translator  # only a hub with local ids loads it at its start
 
         with closing(connect(self._config, flow.system, self._store)) as connector:
 
-            def is_lost(key: str, link: Link) -> bool:
-                named = self._routes[flow.name].mapper.key_data(key)
+            def is_lost(valued: ValuedRow) -> bool:
+                named = self._routes[flow.name].mapper.key_data(valued.key)
                 row = connector.with_local_ids(flow, named) if isinstance(connector, Translator) else named
-                return row is not None and blank.is_in_unchanged_row(row, link.version)
+                return row is not None and blank.is_in_unchanged_row(row, valued.version)
 
-            links = self._links_with_value(flow, old, new.table.column(blank.name))
-            return len(list(islice((key for key, link in links if is_lost(key, link)), least))) == least
+            return len(list(islice(filter(is_lost, self._rows_with_value(flow, old, new, blank.name)), least))) == least
 
-    def _links_with_value(self, flow: Flow, old: TableModel, column: Column | None) -> Iterator[tuple[str, Link]]:
-        """Yield the keys and links of the rows that had their record's value in a column, and not its default."""
-        if column is None or (route := self._routes.get(flow.name)) is None:
+    def _rows_with_value(self, flow: Flow, old: TableModel, new: TableModel, name: str) -> Iterator[ValuedRow]:
+        """Yield the rows that had their record's value in a column, and not its default."""
+        if (column := new.table.column(name)) is None:
             return
-        naming, prefix = naming_of(flow, self._config.namings), state.merged_prefix(flow.entity)
-        for field in sql.fields_from(flow, [column.name]):
+        naming, route = naming_of(flow, self._config.namings), self._routes[flow.name]
+        for field in sql.fields_from(flow, [name]):
             # An older link may have a value of the column's predecessor.
             alteration = naming.altered.get(field) if naming else None
-            since = max(old.added_at.get(column.name, 0), alteration.time if alteration else 0)
-            for keys in chunks(name.removeprefix(prefix) for name in self._store.bucket.keys(prefix)):
-                work = Work(self._store)
-                for record in work.records(flow.entity, keys):
-                    link, value = work.link(record, route.link_prefix), record.merged.values.get(field)
-                    is_current = link.exists and link.outside is None and link.synced >= since
-                    has_value = value is not None and field in link.known and link.has(field, value)
-                    if is_current and has_value and not _is_default(route, field, column, link.known[field]):
-                        yield record.key, link
+            since = max(old.added_at.get(name, 0), alteration.time if alteration else 0)
+            for read in self._readers(flow.entity):
+                rows, after = read(flow.entity, route.link_prefix, field, since, "")
+                while after:
+                    valued = starmap(ValuedRow, rows)
+                    yield from (each for each in valued if not _is_default(route, field, column, each.value))
+                    rows, after = read(flow.entity, route.link_prefix, field, since, after)
+
+    def _readers(self, entity: str) -> list[Callable[..., tuple[list[Any], str]]]:
+        """Return `valued_rows` for each bucket that has records of the entity."""
+        spec, ask = self._config.entities[entity], self._in_partition
+        if ask is None:
+            return []
+        if spec.is_partitioned:
+            return [partial(ask, self._store, number, valued_rows) for number in range(spec.partitions)]
+        return [partial(valued_rows, self._store)]
 
 
 def _is_default(route: Route, field: str, column: Column, stored: Any) -> bool:

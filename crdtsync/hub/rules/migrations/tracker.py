@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from crdtsync.hub.config import renames
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.reach import reaches
-from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
@@ -36,7 +35,7 @@ from crdtsync.hub.rules.migrations.changes import (
 )
 from crdtsync.hub.rules.migrations.column_notes import ColumnNote, editing_copies, notes_about, store_note
 from crdtsync.hub.rules.migrations.documents import as_kept
-from crdtsync.hub.rules.migrations.emptied_columns import EmptiedColumns
+from crdtsync.hub.rules.migrations.emptied_columns import EmptiedColumns, InPartition
 from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Loss, Question, load_holds, store_holds
 from crdtsync.hub.rules.migrations.keyless_copies import KeylessCopies
 from crdtsync.hub.rules.migrations.losses import losses_by
@@ -103,9 +102,9 @@ class Findings(msgspec.Struct):
 class Tracker:
     """Any task of the system may call.  It alone writes the system's models, namings and holds."""
 
-    def __init__(self, config: HubConfig, store: State, system: str, routes: Mapping[str, Route] | None = None) -> None:
-        """Without the `routes`, it cannot see that a column has lost its values."""
-        self._routes = routes or {}
+    def __init__(self, config: HubConfig, store: State, system: str, in_partition: InPartition | None = None) -> None:
+        """Without `in_partition`, it cannot see that a column has lost its values."""
+        self._in_partition = in_partition
         config = config.whole if config.partition is None else config  # the main hub looks for its partitions too
         self._config, self._store, self._system = config, store, system
         self.is_used = config.systems[system].type in renames.MIGRATING
@@ -361,7 +360,7 @@ class Tracker:
         time, is_followed = self._store.clock.time(), self._system in self._config.followed
         answers = questions.answers_to(self._store, self._system, look.holds.questions)
         asked = list(map(questions.doubt_of, look.holds.questions))
-        emptied = EmptiedColumns(self._config, self._store, self._routes, asked, answers, catalogue)
+        emptied = EmptiedColumns(self._config, self._store, self._in_partition, asked, answers, catalogue)
         present, tables = dict(look.now), match_tables(look.before, look.now, answers, look.flows, time)
         for doubt in tables.doubts:
             if doubt.table not in look.flows:  # what may be a table that is left out stays out

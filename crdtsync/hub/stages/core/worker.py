@@ -7,13 +7,12 @@ import logging
 import threading
 import traceback
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import ExitStack
 from random import Random
 from typing import Any
 
 from crdtsync import errors
-from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.duties import Duty, current_duty
@@ -22,6 +21,7 @@ from crdtsync.hub.kit.waiting import is_stopping
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.ids.connecting import connect
+from crdtsync.hub.rules.migrations.emptied_columns import InPartition
 from crdtsync.hub.rules.migrations.partitions import PartitionTracker
 from crdtsync.hub.rules.migrations.tracker import Tracker
 from crdtsync.hub.spec import Flow, HubConfig
@@ -81,10 +81,8 @@ Job = Callable[["Worker"], Steps[None] | None]  # only the jobs of partitions re
 class WorkerContext:
     """What the workers of one hub share, and the signals between them."""
 
-    def __init__(
-        self, config: HubConfig, store: State, stats: Stats, routes: Mapping[str, Route] | None = None
-    ) -> None:
-        self.config, self.store, self.stats, self._routes = config, store, stats, routes
+    def __init__(self, config: HubConfig, store: State, stats: Stats, in_partition: InPartition | None = None) -> None:
+        self.config, self.store, self.stats, self._in_partition = config, store, stats, in_partition
         self.started = store.clock.time()  # a reload keeps it
         self.backpressure, self.progress, self.witnesses = Backpressure(), Progress(), Witnesses(store.clock)
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
@@ -99,7 +97,7 @@ class WorkerContext:
         """Return the one that the tasks of a system share."""
         kind = Tracker if self.config.partition is None else PartitionTracker
         tracker = self._trackers.get(system)
-        return tracker or self._trackers.setdefault(system, kind(self.config, self.store, system, self._routes))
+        return tracker or self._trackers.setdefault(system, kind(self.config, self.store, system, self._in_partition))
 
     def activity(self, system: str) -> Activity:
         return self._activities.get(system) or self._activities.setdefault(system, Activity(self.store.clock))
