@@ -7,7 +7,8 @@ between the hub's buckets and each site's, and the store replicates a site's buc
 - A site gets the records that its database should hold, and a change log of only those.
 - It gets one whole state at a time.  If that takes several steps, an open span makes its flows wait.
 - The relay takes a site's rows before it gives any, so it never overwrites a write that it has not seen.
-- Nothing that a site writes decides what it may read.  A link to another site's record is refused.
+- Nothing that a site writes decides what it may read.  A link that changes or would fetch another site's record is
+  refused.
 - The relay stores no position in the hub's buckets.  After a start it compares each site's bucket with them.
 
 | module      | job                                                                           |
@@ -16,6 +17,7 @@ between the hub's buckets and each site's, and the store replicates a site's buc
 | `site`      | makes one exchange with one site                                              |
 | `copy`      | reads and writes a site's buckets                                             |
 | `audiences` | says which sites should hold a record                                         |
+| `dangling`  | notes a site's references to missing rows, which must not fetch them later    |
 | `links`     | takes a site's links, or refuses them                                         |
 | `records`   | gives a site its records and their changes, and takes away those that leave   |
 | `families`  | lists the other rows that cross, and whose each of them is                    |

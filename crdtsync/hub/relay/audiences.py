@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from itertools import chain
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
@@ -19,8 +19,9 @@ from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
+from crdtsync.hub.relay.dangling import Dangling
 from crdtsync.hub.rules.privacy.joins import Row
-from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Sites
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Reach, Sites
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Unusable, origins, stored_tables
 from crdtsync.hub.spec import HubConfig
@@ -35,8 +36,8 @@ Readiness = Literal["ready", "waiting", "unusable"]
 
 
 class _Group:
-    def __init__(self, store: State, shape: Shape) -> None:
-        self._store, self.shape, self.graph = store, shape, Graph()
+    def __init__(self, store: State, shape: Shape, dangling: Dangling) -> None:
+        self._store, self.shape, self.graph, self._dangling = store, shape, Graph(), dangling
         self.rules: dict[str, dict[str, TableRule]] = {}  # by system and entity
         self.waiting: Sites = set()  # for `reading` to end
         self.reading: Iterator[dict[Name, Sites]] | None = None
@@ -57,7 +58,12 @@ class _Group:
 
     def update(self, entity: str, rows: Mapping[str, bytes | None]) -> dict[Name, Sites]:
         nodes = {key: self._reader.node(self.shape, entity, key, row, self._matching) for key, row in rows.items()}
+        nodes = {key: self._dangling.with_bars(node, rows[key]) for key, node in nodes.items()}
         return {name: self.among(labels) for name, labels in self.graph.update(entity, nodes).items()}
+
+    def reach(self, system: str, entity: str, key: str, values: Mapping[str, Any]) -> Reach:
+        node = self._reader.node_of_row(self.shape, entity, self._reader.row_with(entity, key, values), self._matching)
+        return self.graph.reach(system, entity, key, node)
 
     def among(self, labels: Sites) -> Sites:
         return set(self.rules) if EVERY_SITE in labels else labels & self.rules.keys()
@@ -76,7 +82,7 @@ class Audiences:
     """Only one thread at a time may use it."""
 
     def __init__(self, store: State) -> None:
-        self._store = store
+        self._store, self.dangling = store, Dangling(store)
         self._groups: dict[str, _Group] = {}  # by a digest of their shape
         self._group_of: dict[str, _Group] = {}  # by system
         self._unshaped: Sites = set()  # they have a condition, and no group
@@ -94,7 +100,7 @@ class Audiences:
         shapes = self._shapes(config, [system for system in systems if config.systems[system].subset])
         self._group_of, groups = {}, {}
         for name, some in grouped(shapes, lambda system: _digest(shapes[system])).items():
-            group = groups[name] = self._groups.get(name) or _Group(self._store, shapes[some[0]])
+            group = groups[name] = self._groups.get(name) or _Group(self._store, shapes[some[0]], self.dangling)
             group.configure(config, {system: shapes[system].rules for system in some})
             self._group_of |= dict.fromkeys(some, group)
         self._groups, self._with_all = groups, {}
@@ -190,6 +196,23 @@ class Audiences:
             for key in keys:
                 concerned[entity, key] |= group.among(group.graph.sites_of(entity, key))
         return concerned
+
+    def is_linked(self, system: str, entity: str) -> bool:
+        """Return whether the entity's rows can bring others into the site's subset."""
+        return system in self._group_of and entity in self._group_of[system].shape.joins
+
+    def reach(self, system: str, entity: str, key: str, values: Mapping[str, Any]) -> Reach:
+        """Return what it would add if the site gave these values to a record of an entity that `is_linked`."""
+        return self._group_of[system].reach(system, entity, key, values)
+
+    def lift_bars(self, system: str, entity: str, key: str) -> list[Name]:
+        """The site has the row, so it may refer to it.  Returns the records that this moves."""
+        group, moved = self._group_of[system], list[Name]()
+        for address in (each for each in group.graph.addresses_of(entity, key) if self.dangling.has(system, each)):
+            self.dangling.remove(system, address)
+            for child, names in grouped(group.graph.rows_referring_to(address), lambda name: name[0]).items():
+                moved += self.update(child, [name[1] for name in names])
+        return moved
 
     def sites_of(self, entity: str, key: str) -> Sites:
         groups = (group for group in self._groups.values() if entity in group.shape.joins)

@@ -1,22 +1,54 @@
-"""Takes a site's links into the hub's bucket, unless they are links to records that the site does not hold.
+"""Takes a site's links into the hub's bucket, unless they change or would fetch records that the site does not hold.
 
-A refused link stays in the site's bucket, and so does its row in the site's database.  It is taken once the record
-enters the site's subset, and forgotten once the site has deleted the row.
+A refused link stays in the site's bucket, and so does its row in the site's database.  It is judged again when the site
+changes it, and when a record that was in its way enters the site's subset.  The rows that refer to a refused new row
+wait with it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.records.merged import Merged, TakenEdit
 from crdtsync.hub.records.stored import read_link, read_merged, read_published, read_record
+from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.refusals import Refusals
+from crdtsync.hub.rules.subsets.graph import Name, Reach
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import LinkInfo, State
 
-REFUSAL = (
-    "The office has refused a change that {site} has made to {entity}:{key}, since that key belongs to a row outside "
-    "its subset. If the row at {site} is another one, enter it there under a new key. Then delete the refused row."
+REFUSAL = "The office has refused a change that {site} has made to {entity}:{key}, since "
+FOREIGN_KEY = REFUSAL + (
+    "that key belongs to a row outside its subset. If the row at {site} is another one, enter it there under a new "
+    "key. Then delete the refused row."
 )
+FOREIGN_RELATIVE = REFUSAL + (
+    "it would connect that row with one outside its subset. Undo the change at {site}. If it is right, make it at the "
+    "office."
+)
+REFUSED_PARENT = REFUSAL + "it refers to a row that the office has refused. Correct that row at {site} first."
+NO_REACH = Reach(set(), set(), set(), set())
+
+LinkName = tuple[str, str, str]  # an entity, the prefix of its links' rows, and a key
+
+
+class EntityLinks(NamedTuple):
+    """The links of one entity, by the prefix of their rows."""
+
+    of_office: list[str]
+    by_site: dict[str, dict[str, LinkInfo]]  # by system
+
+
+class _Offer(NamedTuple):
+    """A link that the site has written."""
+
+    packed: bytes | None
+    reach: Reach
+    obstacles: set[Name]  # the records outside the subset that it changes or reaches
 
 
 def is_live(row: bytes | None) -> bool:
@@ -36,39 +68,113 @@ def link_of(store: State, entity: str, key: str, prefix: str, info: LinkInfo) ->
     return read_record(store.rows.packed(state.merged_prefix(entity), [key])[0])[1].get(info.name, Link())
 
 
+def _edited_values(record: Merged, theirs: Link, ours: Link) -> dict[str, Any]:
+    """Return the values that a link may give its record.  What a restored table has is left to a person."""
+    taken = list((record.taken or {}).values())
+    values = dict(theirs.known) if theirs.found and not theirs.found.has_gone_back else {}
+    for name, edit in theirs.edits.items():
+        if edit != ours.edits.get(name) and all(each.get(name) != TakenEdit(edit.time, edit.share) for each in taken):
+            values[name] = edit.in_form(of_counter=False).value
+    return values
+
+
 class Links:
-    def __init__(self, hub: State, copy: SiteCopy, refusals: Refusals) -> None:
-        self._hub, self._copy, self._refusals = hub, copy, refusals
+    def __init__(self, hub: State, system: str, copy: SiteCopy, refusals: Refusals, audiences: Audiences) -> None:
+        self._hub, self._system, self._copy, self._refusals, self._audiences = hub, system, copy, refusals, audiences
+        self.layouts: Mapping[str, EntityLinks] = {}
+        self._refused: dict[LinkName, _Offer] = {}
+
+    def own(self, entity: str) -> dict[str, LinkInfo]:
+        """Return the site's links of an entity, by their prefix."""
+        return self.layouts[entity].by_site.get(self._system, {}) if entity in self.layouts else {}
 
     def may_change(self, entity: str, key: str) -> bool:
         """Return whether the site holds the record, or no record has this key."""
         name = Row(False, state.merged_prefix(entity) + key)
         return is_live(name.read(self._copy.store)) or not is_live(name.read(self._hub))
 
-    def refused_among(self, prefix: str, keys: list[str]) -> list[str]:
-        return [key for key in keys if self.is_refused(prefix, key)]
+    def may_rename(self, entity: str, key: str, to: str) -> bool:
+        """Return whether both keys are open to the site, and the new one connects the row with no foreign rows."""
+        if not (self.may_change(entity, key) and self.may_change(entity, to)):
+            return False
+        is_linked = self._audiences.is_linked(self._system, entity)
+        reach = self._audiences.reach(self._system, entity, to, {}) if is_linked else NO_REACH
+        return all(self._may_reach(*name) for name in reach.rows)
+
+    def _may_reach(self, entity: str, key: str) -> bool:
+        """The site has yet to get the record of a new member, or of a row that it has just entered."""
+        if self._audiences.has(self._system, entity, key) or self.may_change(entity, key):
+            return True
+        return any(link_in(Row(False, prefix + key).read(self._hub)).may_exist for prefix in self.own(entity))
 
     def is_refused(self, prefix: str, key: str) -> bool:
         return self._refusals.has(prefix + key)
 
-    def take(self, entity: str, prefix: str, keys: list[str], *, are_members: bool = False) -> None:
-        taken: Writes = {}
+    def waiting_for(self, records: Collection[Name]) -> list[LinkName]:
+        """Return the refused links that any of these records is in the way of."""
+        return [name for name, offer in self._refused.items() if any(each in records for each in offer.obstacles)]
+
+    def take(self, names: list[LinkName]) -> list[LinkName]:
+        """Take or refuse some links.  Returns those that it has judged, among which may be earlier ones."""
+        if any(name in self._refused for name in names):
+            names, self._refused = list(dict.fromkeys([*names, *self._refused])), {}
         forgotten: Writes = {}
-        rows = zip(keys, self._copy.store.rows.packed(prefix, keys), self._hub.rows.packed(prefix, keys), strict=True)
-        for key, theirs, ours in rows:
-            row, has_row = Row(False, prefix + key), link_in(theirs).claims_row  # which also shows that it is a link
-            # A deletion of the row that was refused says nothing about the record that has its key.
-            if self._refusals.has(row.key) and not has_row:
-                self._refusals.remove(row.key)
-                forgotten[row] = None
-            elif theirs == ours:
-                continue
-            elif are_members or self.may_change(entity, key) or link_in(ours).may_exist:
-                self._refusals.remove(row.key)
-                taken[row] = theirs
-            elif has_row:
-                self._refusals.add(row.key, REFUSAL.format(site=self._copy.name, entity=entity, key=key))
-            elif theirs is not None:
-                forgotten[row] = None
-        write(self._hub, taken)
+        offers = dict(self._offers(names, forgotten))
+        self._refuse_among(offers)
+        taken = {name: offer for name, offer in offers.items() if name not in self._refused}
+        for _, prefix, key in (name for name in names if name not in self._refused):
+            self._refusals.remove(prefix + key)
+        dangling = set[str]().union(*(offer.reach.dangling for offer in taken.values()))
+        dangling.difference_update(*(offer.reach.addresses for offer in taken.values()))
+        self._audiences.dangling.add(self._system, sorted(dangling))
+        write(self._hub, {Row(False, prefix + key): offer.packed for (_, prefix, key), offer in taken.items()})
         self._copy.write(forgotten)
+        return names
+
+    def _offers(self, names: list[LinkName], forgotten: Writes) -> Iterator[tuple[LinkName, _Offer]]:
+        """Add the links to `forgotten` that say nothing about the record that has their key."""
+        for (entity, prefix), some in grouped(names, lambda name: name[:2]).items():
+            keys, site = [key for *_, key in some], self._copy.store
+            rows = site.rows.packed(prefix, keys), self._hub.rows.packed(prefix, keys)
+            for key, packed, before in zip(keys, *rows, strict=True):
+                if packed == before:
+                    continue
+                theirs, ours = link_in(packed), link_in(before)  # which also shows that it is a link
+                if theirs.claims_row:
+                    reach = self._reach(entity, key, theirs, ours)
+                    obstacles = {name for name in ((entity, key), *reach.rows) if not self._may_reach(*name)}
+                    yield (entity, prefix, key), _Offer(packed, reach, obstacles)
+                elif ours.may_exist or self._is_about_record(entity, prefix, key):
+                    yield (entity, prefix, key), _Offer(packed, NO_REACH, set())
+                elif packed is not None:
+                    forgotten[Row(False, prefix + key)] = None
+
+    def _is_about_record(self, entity: str, prefix: str, key: str) -> bool:
+        """Return whether a deletion concerns the record with that key, rather than a row that was refused."""
+        if self.is_refused(prefix, key):
+            return is_live(Row(False, state.merged_prefix(entity) + key).read(self._copy.store))
+        return self.may_change(entity, key)
+
+    def _reach(self, entity: str, key: str, theirs: Link, ours: Link) -> Reach:
+        if not self._audiences.is_linked(self._system, entity) or (theirs.edits == ours.edits and not theirs.found):
+            return NO_REACH
+        record = read_merged(Row(False, state.merged_prefix(entity) + key).read(self._hub))
+        values = _edited_values(record, theirs, ours)
+        return self._audiences.reach(self._system, entity, key, record.values | values) if values else NO_REACH
+
+    def _refuse_among(self, offers: Mapping[LinkName, _Offer]) -> None:
+        for name, offer in offers.items():
+            if offer.obstacles:
+                self._refuse(name, offer, FOREIGN_KEY if (name[0], name[2]) in offer.obstacles else FOREIGN_RELATIVE)
+        parents = list(self._refused.values())
+        while addresses := set[str]().union(*(each.reach.addresses for each in parents)):
+            others = (name for name in offers if name not in self._refused)
+            children = [name for name in others if not addresses.isdisjoint(offers[name].reach.references)]
+            for name in children:
+                self._refuse(name, offers[name], REFUSED_PARENT)
+            parents = [offers[name] for name in children]
+
+    def _refuse(self, name: LinkName, offer: _Offer, reason: str) -> None:
+        entity, prefix, key = name
+        self._refused[name] = offer._replace(packed=None)
+        self._refusals.add(prefix + key, reason.format(site=self._copy.name, entity=entity, key=key))

@@ -13,7 +13,7 @@ A deleted record has no values, and stays.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -35,16 +35,9 @@ from crdtsync.hub.store.logs.boundaries import Stamp
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
 from crdtsync.hub.store.pieces import ids_in
 from crdtsync.hub.store.sites import Leaving
-from crdtsync.hub.store.state import LinkInfo, State
+from crdtsync.hub.store.state import State
 
 Logged = list[tuple[int, Change]]  # changes of one record, with their places in the order of all changes
-
-
-class EntityLinks(NamedTuple):
-    """The links of one entity, by the prefix of their rows."""
-
-    of_office: list[str]
-    by_site: dict[str, dict[str, LinkInfo]]  # by system
 
 
 class _Found(NamedTuple):
@@ -73,18 +66,13 @@ class Records:
     def __init__(self, hub: State, system: str, copy: SiteCopy, links: Links, audiences: Audiences) -> None:
         self._hub, self._system, self._copy, self._links, self._audiences = hub, system, copy, links, audiences
         self.log = ChangeLog(copy.store)
-        self.layouts: Mapping[str, EntityLinks] = {}
         self.needed: set[Name] = set()  # to be given although they are no members
         self.by_edit = True  # records leave because they are edited, and not because the condition has changed
-
-    def own_links(self, entity: str) -> dict[str, LinkInfo]:
-        return self.layouts[entity].by_site.get(self._system, {}) if entity in self.layouts else {}
 
     def give(self, entity: str, due: Mapping[str, Logged], stamp: Stamp) -> Outcome:
         """Bring the site's copies of some records in line with the hub's."""
         outcome, gets = Outcome(), self._audiences.gets(self._system, entity)
         members = {key for key in due if gets and self._audiences.has(self._system, entity, key)}
-        self._take_waiting_links(entity, [key for key in due if key in members])
         for found in self._read(entity, list(due)):
             is_needed = (entity, found.key) in self.needed
             self.needed.discard((entity, found.key))
@@ -115,14 +103,18 @@ class Records:
             if not any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers):
                 self.log.drop_if_empty(entity, segment, end)
 
-    def _take_waiting_links(self, entity: str, keys: list[str]) -> None:
-        """Those that were refused while their records were outside the subset."""
-        for prefix in self.own_links(entity):
-            self._links.take(entity, prefix, self._links.refused_among(prefix, keys), are_members=True)
+    def lift_bars(self, names: Iterable[Name]) -> list[Name]:
+        """Let the site refer to those of the records whose rows it has.  Returns the records that this moves."""
+        moved, audiences = [], self._audiences
+        for entity, key in names if audiences.dangling else ():
+            links = (link_in(Row(False, prefix + key).read(self._hub)) for prefix in self._links.own(entity))
+            if audiences.is_linked(self._system, entity) and any(link.may_exist for link in links):
+                moved += audiences.lift_bars(self._system, entity, key)
+        return moved
 
     def _read(self, entity: str, keys: list[str]) -> Iterator[_Found]:
         site, prefix = self._copy.store, state.merged_prefix(entity)
-        links = {each: site.rows.packed(each, keys) for each in self.own_links(entity)}
+        links = {each: site.rows.packed(each, keys) for each in self._links.own(entity)}
         rows = self._hub.rows.packed(prefix, keys), site.rows.packed(prefix, keys), sites.leaving(site, entity, keys)
         for place, (key, record, copy, leaving) in enumerate(zip(keys, *rows, strict=True)):
             yield _Found(key, record, copy, {each: some[place] for each, some in links.items()}, leaving)
@@ -161,7 +153,7 @@ class Records:
         """Return whether this form of the record leaves the site waiting for a merge or an answer."""
         if not (taken := self._taken_links(found)):
             return False
-        merged, names = read_merged(row), self.own_links(entity)
+        merged, names = read_merged(row), self._links.own(entity)
         links = [(names[prefix].name, link_in(own)) for prefix, own in found.links.items() if own in taken]
         is_disputed = any(mark.kind for mark in merged.conflicts.values())
         return any(
@@ -194,13 +186,13 @@ class Records:
 
     def _other_links(self, entity: str, found: _Found, record: Published) -> Iterator[tuple[Row, bytes | None]]:
         """The gate has to know which database has deleted a record, also if that is another site's."""
-        if entity not in self.layouts:
+        if entity not in self._links.layouts:
             return
-        prefixes = self.layouts[entity].of_office
+        prefixes = self._links.layouts[entity].of_office
         deleted = None if record.exists or record.values else read_merged(found.record)
         if deleted is not None:
             deleters = {each.system for each in deleted.winners.values()} - {self._system}
-            prefixes = [*prefixes, *(e for name in deleters for e in self.layouts[entity].by_site.get(name, ()))]
+            prefixes = [*prefixes, *(e for name in deleters for e in self._links.layouts[entity].by_site.get(name, ()))]
         for row in (Row(False, prefix + found.key) for prefix in prefixes):
             link = row.read(self._hub)
             yield row, link if link is None or deleted is None else views.link_to_deleted(read_link(link, deleted))
@@ -228,7 +220,7 @@ class Records:
 
     def _drop(self, entity: str, found: _Found, outcome: Outcome) -> None:
         prefixes = [state.merged_prefix(entity), f"{sites.LEAVING}{entity}/", *found.links]
-        prefixes += self.layouts[entity].of_office if entity in self.layouts else ()
+        prefixes += self._links.layouts[entity].of_office if entity in self._links.layouts else ()
         rows: Sequence[Row] = [Row(False, prefix + found.key) for prefix in prefixes]
         for row in rows:
             if (packed := row.read(self._copy.store)) is not None:

@@ -15,6 +15,9 @@ class Refusals:
         self._rows, self._prefix = store.rows, f"{sites.REFUSED}{system}/"
         self._names = {name for name, _ in store.rows.items(self._prefix)}
 
+    def __bool__(self) -> bool:
+        return bool(self._names)
+
     def has(self, key: str) -> bool:
         return bool(self._names) and state.digest(key) in self._names
 

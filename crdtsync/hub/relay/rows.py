@@ -153,8 +153,8 @@ class Exchange:
         if row.key.startswith(site_renames.REQUESTS):
             request = decode_request(packed)
             entity = request.link.removeprefix(state.ENTITIES).partition("/")[0]
-            is_own = request.link in self._records.own_links(entity)
-            if not (is_own and all(self._links.may_change(entity, key) for key in (request.key, request.to))):
+            is_own = request.link in self._links.own(entity)
+            if not (is_own and self._links.may_rename(entity, request.key, request.to)):
                 return RENAME_REFUSAL.format(site=self._copy.name, entity=entity, key=request.key, to=request.to)
         elif row.key.startswith(MERGE_QUEUE) and not self._may_ask(state.unpack_row(packed)):
             return REFUSAL.format(site=self._copy.name)

@@ -11,7 +11,7 @@ from crdtsync.hub.records.members import Members
 from crdtsync.hub.relay import families
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, write
-from crdtsync.hub.relay.links import Links, link_of
+from crdtsync.hub.relay.links import LinkName, Links, link_of
 from crdtsync.hub.relay.records import Logged, Records
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.relay.rows import Exchange, owner_key
@@ -33,7 +33,7 @@ OF_CHANGE_LOG = (state.CURSORS, state.LOG_PLACES, state.CHANGES, state.SEGMENTS,
 CONSUMER = "relay"
 
 
-def record_name(key: str) -> tuple[str, str, str]:
+def record_name(key: str) -> LinkName:
     """Return the entity of a row below `state.ENTITIES`, the prefix of the row, and the key of its record."""
     entity, _, rest = key.removeprefix(state.ENTITIES).partition("/")
     record = rest.split("/", 1 if rest.startswith("m/") else 2)[-1]
@@ -69,12 +69,13 @@ class ServedSite:
         self.refusals = refusals = Refusals(hub, site.system)
         self.note_writes()
         self.copy = SiteCopy(hub, site.name, self.note_writes)
-        self._links = Links(hub, self.copy, refusals)
-        self.records = Records(hub, site.system, self.copy, self._links, audiences)
-        self.exchange = Exchange(hub, site.system, self.copy, self._links, self.records, refusals)
+        self.links = Links(hub, site.system, self.copy, refusals, audiences)
+        self.records = Records(hub, site.system, self.copy, self.links, audiences)
+        self.exchange = Exchange(hub, site.system, self.copy, self.links, self.records, refusals)
         self.due_rows: dict[Row, None] = {}
         self.due_records: dict[Name, Logged] = {}
-        self._written_links: dict[Row, None] = {}
+        links = self.copy.keys(False, state.ENTITIES) if refusals else ()
+        self._written_links = dict.fromkeys(row for row in links if refusals.has(row.key))
         self._written_rows: dict[Row, None] = {}
         self._compared = 0  # the edition of its audience for which its records were last compared
         self._is_comparing = False
@@ -99,9 +100,10 @@ class ServedSite:
         return bool(is_due or self._has_written or self._written_links)
 
     def can_work(self, *, may_give: bool, is_span_open: bool) -> bool:
-        if self._has_written or self._written_links:
+        readiness = self._audiences.readiness(self.system)
+        if self._has_written or (self._written_links and readiness != "waiting"):
             return True
-        if not may_give or (readiness := self._audiences.readiness(self.system)) == "waiting":
+        if not may_give or readiness == "waiting":
             return False
         has_records = readiness == "ready" and (self.due_records or self._must_compare)
         return bool(self.due_rows or has_records or (self._span and not is_span_open))
@@ -125,16 +127,16 @@ class ServedSite:
         if self._has_written:
             self._has_written = False
             self._sort(list(self.copy.changes()))
+        if self._written_links and self._audiences.readiness(self.system) == "waiting":
+            return 0  # only a complete graph shows what they would fetch
         links = list(islice(self._written_links, LINKS_AT_ONCE))
         unfinished = Row(False, OPEN_UNMERGED + self.system)
         if len(links) < len(self._written_links):  # the office must not merge a part of a transaction
             write(self._hub, {unfinished: codec.pack([self._hub.clock.time(), None])})
             self._written_rows[unfinished] = None
-        for (entity, prefix), some in grouped(map(record_name, (row.key for row in links)), lambda e: e[:2]).items():
-            self._links.take(entity, prefix, [key for *_, key in some])
-            for *_, key in some:
-                del self._written_links[Row(False, prefix + key)]
-                self.note((entity, key), [])
+        self._take_links([record_name(row.key) for row in links])
+        for row in links:
+            del self._written_links[row]
         if self._written_links:
             return len(links)
         rows, self._written_rows = self._written_rows, {}  # last, since the position in the site's log is among them
@@ -142,12 +144,16 @@ class ServedSite:
         self.copy.commit()
         return len(links) + len(rows)
 
+    def _take_links(self, names: list[LinkName]) -> None:
+        for entity, _, key in self.links.take(names):
+            self.note((entity, key), [])
+
     def _sort(self, changes: list[tuple[Row, bool]]) -> None:
         forged = []
         for row, is_by_site in changes:
             if row.key.startswith(state.ENTITIES) and not row.is_log:
                 entity, prefix, key = record_name(row.key)
-                if is_by_site and prefix in self.records.own_links(entity):
+                if is_by_site and prefix in self.links.own(entity):
                     self._written_links[row] = None
                 elif is_by_site:
                     forged.append(row)
@@ -193,6 +199,9 @@ class ServedSite:
         return len(rows)
 
     def _give_records(self, *, is_span_open: bool) -> int:
+        self._take_links(self.links.waiting_for(self.due_records))
+        for name in self.records.lift_bars(islice(self.due_records, RECORDS_AT_ONCE)):
+            self.note(name, [])
         due = {name: self.due_records.pop(name) for name in list(islice(self.due_records, RECORDS_AT_ONCE))}
         now = self._hub.clock.time()
         stamp = Stamp(self._span.began if self._span else now, now)
@@ -245,7 +254,7 @@ class ServedSite:
         for entity in (name for name in self._audiences.entities(self.system) if name in rules and has_run):
             if self._was_member:
                 self.records.needed.update((entity, key) for key in Members(hub, self.system).keys(entity))
-            links = self.records.own_links(entity) if rules[entity].is_divided else {}
+            links = self.links.own(entity) if rules[entity].is_divided else {}
             for keys in record_keys(hub, state.merged_prefix(entity)) if links else ():
                 held = (key for key in keys for each in links.items() if link_of(hub, entity, key, *each).may_exist)
                 self.records.needed.update((entity, key) for key in held)

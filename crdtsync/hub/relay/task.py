@@ -14,7 +14,8 @@ from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.relay import families, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row
-from crdtsync.hub.relay.records import EntityLinks, Logged
+from crdtsync.hub.relay.links import EntityLinks
+from crdtsync.hub.relay.records import Logged
 from crdtsync.hub.relay.rows import UNREADABLE, Owners
 from crdtsync.hub.relay.site import Agenda, ServedSite, empty, record_name
 from crdtsync.hub.rules.migrations.models import MODELS
@@ -155,7 +156,7 @@ class _Relay:
             of_office = [prefix for prefix, link in links.items() if link.system in self._owners.office]
             layouts[entity] = EntityLinks(of_office, {e: dict(by_system[e]) for e in by_system.keys() & of_sites})
         for site in self._sites.values():
-            site.records.layouts, site.exchange.owners = layouts, self._owners
+            site.links.layouts, site.exchange.owners = layouts, self._owners
         self._shown_links = {prefix for each in layouts.values() for prefix in each.of_office}
         self._take_tables()
         for entity in config.entities.keys() - self._cursors.keys():

@@ -30,10 +30,10 @@ def name_of(number):
 class Company:
     """Branch N has the customer cN with the address `secret-N@`, and the stock sN.  `tills` are their databases."""
 
-    def __init__(self, folder, stack, hub, count, *, is_two_way=True):
+    def __init__(self, folder, stack, hub, count, *, is_two_way=True, statements=()):
         self._folder, self._hub, self.erp = folder, hub, SQLite(folder / "erp.db")
         self.numbers, self.tills, self.hubs = range(1, count + 1), {}, {}
-        self.erp.run(*TABLES)
+        self.erp.run(*TABLES, *statements)
         self.erp.run(*(f"INSERT INTO stock VALUES ('s{n}', {n}, {OPENING})" for n in self.numbers))
         self.erp.run(*(f"INSERT INTO customer VALUES ('c{n}', {n}, 'secret-{n}@', 0)" for n in self.numbers))
         options = ("--two-way", "--counters", "stock.quantity,customer.points")

@@ -21,9 +21,13 @@ def members_of(nodes, site):
     found = {key for key, node in nodes.items() if site in node.matches or (node.creator == site and not followed[key])}
     for _ in nodes:
         found |= {key for key in nodes if followed[key] & found}
-    found |= {key for key, node in nodes.items() if EVERY_SITE in node.matches}
+    if site == EVERY_SITE:
+        found = {key for key, node in nodes.items() if EVERY_SITE in node.matches}
+    else:
+        found |= members_of(nodes, EVERY_SITE)
     for _ in nodes:
-        found |= {parent for key in found for name, _ in nodes[key].references for parent in named(name)}
+        needed = {name for key in found for name, _ in nodes[key].references if (name, site) not in nodes[key].bars}
+        found |= {parent for name in needed for parent in named(name)}
     return found
 
 
@@ -33,7 +37,8 @@ def random_changes(random):
     def node(key):
         matches = random.choice([(), (), (), (), (), (), ("A",), ("B",), ("A", "B"), (EVERY_SITE,)])
         references = [(parent, random.random() < 0.7) for parent in random.sample(KEYS, random.choice([0, 1, 1, 2]))]
-        return Node(matches, random.choice(["", "", *SITES]), [random.choice([key] * 30 + KEYS)], references)
+        bars = tuple((name, site) for name, _ in references for site in SITES if random.random() < 0.2)
+        return Node(matches, random.choice(["", "", *SITES]), [random.choice([key] * 30 + KEYS)], references, bars)
 
     nodes = {}
     for _ in range(200):

@@ -18,6 +18,9 @@ from crdtsync.hub.store.state import short_digest
 
 EVERY_SITE = "*"  # the label of a row whose table is not divided, and of the rows that it refers to
 MATCHES, IS_LOCAL, IS_OWN, IS_MEMBER = KINDS = range(4)  # of label
+# The sites for which a reference leads to no parent, each between two spaces.
+BARRED = """(SELECT coalesce(group_concat(' ' || site || ' ', ''), '') FROM bar
+    WHERE bar.child = reference.child AND bar.name = reference.name) AS barred"""
 SCHEMA = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA automatic_index = OFF;
@@ -25,15 +28,23 @@ SCHEMA = f"""
     CREATE INDEX parents ON address (name);
     CREATE TABLE reference (child INT, name TEXT, follows INT, PRIMARY KEY (child, name, follows)) WITHOUT ROWID;
     CREATE INDEX children ON reference (name, follows);
-    CREATE VIEW needed AS SELECT child AS start, parent AS end FROM reference CROSS JOIN address USING (name);
-    CREATE VIEW needing AS SELECT parent AS start, child AS end FROM address CROSS JOIN reference USING (name);
-    CREATE VIEW followed AS
-        SELECT child AS start, parent AS end FROM reference CROSS JOIN address USING (name) WHERE follows = 1;
-    CREATE VIEW following AS
-        SELECT parent AS start, child AS end FROM address CROSS JOIN reference USING (name) WHERE follows = 1;
+    CREATE TABLE bar (child INT, name TEXT, site TEXT, PRIMARY KEY (child, name, site)) WITHOUT ROWID;
+    CREATE VIEW needed AS SELECT child AS start, parent AS end, {BARRED} FROM reference CROSS JOIN address USING (name);
+    CREATE VIEW needing AS
+        SELECT parent AS start, child AS end, {BARRED} FROM address CROSS JOIN reference USING (name);
+    CREATE VIEW followed AS SELECT child AS start, parent AS end, '' AS barred
+        FROM reference CROSS JOIN address USING (name) WHERE follows = 1;
+    CREATE VIEW following AS SELECT parent AS start, child AS end, '' AS barred
+        FROM address CROSS JOIN reference USING (name) WHERE follows = 1;
     CREATE TABLE node (id INTEGER PRIMARY KEY, entity TEXT, key TEXT, digest TEXT, UNIQUE (entity, key));
     CREATE TABLE label (node INT, kind INT, site TEXT, PRIMARY KEY (node, kind, site)) WITHOUT ROWID;
     CREATE INDEX members ON label (site, node) WHERE kind = {IS_MEMBER};
+"""
+FOLLOWERS = """
+    WITH RECURSIVE found (id) AS (
+        SELECT child FROM reference WHERE name = ? AND follows = 1
+        UNION SELECT end FROM found CROSS JOIN following ON start = id)
+    SELECT entity, key FROM found CROSS JOIN node USING (id)
 """
 
 Sites = set[str]
@@ -47,6 +58,16 @@ class Node(NamedTuple):
     creator: str  # the site at which it was entered, if its table follows others
     addresses: list[str]  # by which others may refer to it
     references: list[tuple[str, bool]]  # the addresses of its parents, and whether it follows each
+    bars: tuple[tuple[str, str], ...] = ()  # some of those addresses, each with a site that does not get that parent
+
+
+class Reach(NamedTuple):
+    """What a change of a row would add to the graph."""
+
+    addresses: set[str]
+    references: set[str]
+    dangling: set[str]  # those of the references that lead to no row
+    rows: set[Name]  # the new parents, the rows that have the addresses already, and those that would newly follow
 
 
 class Graph:
@@ -71,6 +92,31 @@ class Graph:
         query = f"SELECT entity, key FROM label CROSS JOIN node ON id = node WHERE site = ? AND kind = {IS_MEMBER}"
         for label in (site, EVERY_SITE):
             yield from self._run(query, (label,)).fetchall()
+
+    def addresses_of(self, entity: str, key: str) -> set[str]:
+        query = "SELECT name FROM node CROSS JOIN address ON parent = id WHERE entity = ? AND key = ?"
+        return {name for (name,) in self._run(query, (entity, key))}
+
+    def rows_referring_to(self, address: str) -> list[Name]:
+        query = "SELECT DISTINCT entity, key FROM reference CROSS JOIN node ON id = child WHERE name = ?"
+        return self._run(query, (address,)).fetchall()
+
+    def reach(self, site: str, entity: str, key: str, node: Node) -> Reach:
+        """Return what it would add if this site gave a row that state.  It changes nothing."""
+        (id,) = self._run("SELECT id FROM node WHERE entity = ? AND key = ?", (entity, key)).fetchone() or (None,)
+        had = {name for (name,) in self._run("SELECT name FROM reference WHERE child = ?", (id,))}
+        references = {name for name, _ in node.references} - had
+        addresses = set(node.addresses) - self.addresses_of(entity, key)
+        query = "SELECT entity, key FROM address CROSS JOIN node ON id = parent WHERE name = ?"
+        named = {name: self._run(query, (name,)).fetchall() for name in references | addresses}
+        rows = {row for some in named.values() for row in some}
+
+        may_be_own = site in node.matches or any(follows and name in references for name, follows in node.references)
+        query = f"SELECT 1 FROM label WHERE node = ? AND kind = {IS_OWN} AND site = ?"
+        is_adopted = may_be_own and not self._run(query, (id, site)).fetchone()
+        for address in node.addresses if is_adopted else addresses:
+            rows.update(self._run(FOLLOWERS, (address,)))
+        return Reach(addresses, references, {name for name in references if not named[name]}, rows - {(entity, key)})
 
     def update(self, entity: str, nodes: Mapping[str, Node | None]) -> dict[Name, Sites]:
         """Take the present state of some rows.  Returns the sites for which a row has become a member, or ceased to."""
@@ -105,15 +151,18 @@ class Graph:
         if not found:
             self._cached[id] = [set() for _ in KINDS]
         else:
-            parents.update(self._step("needed", id))
+            parents.update(end for end, _ in self._step("needed", id, set()))
             had.update(name for (name,) in self._run("SELECT name FROM address WHERE parent = ?", (id,)))
             self._run("DELETE FROM address WHERE parent = ?", (id,))
             self._run("DELETE FROM reference WHERE child = ?", (id,))
+            self._run("DELETE FROM bar WHERE child = ?", (id,))
             self._run(f"DELETE FROM label WHERE node = ? AND kind < {IS_OWN}", (id,))
         self._add(id, MATCHES, node.matches)
         self._add(id, IS_LOCAL, [node.creator] if node.creator else ())
         self._db.executemany("INSERT OR IGNORE INTO reference VALUES (?, ?, ?)", [(id, *e) for e in node.references])
         self._db.executemany("INSERT OR IGNORE INTO address VALUES (?, ?)", [(id, name) for name in node.addresses])
+        for bar in node.bars:
+            self._run("INSERT OR IGNORE INTO bar VALUES (?, ?, ?)", (id, *bar))
         for name in had.symmetric_difference(node.addresses):
             following = self._run("SELECT child FROM reference WHERE name = ? AND follows = 1", (name,))
             children.update(child for (child,) in following)
@@ -148,9 +197,10 @@ class Graph:
                 self._db.executemany("DELETE FROM label WHERE node = ? AND kind = ? AND site = ?", rows)
                 self._labels(id, kind).difference_update(lost)
                 cleared[id] |= lost
-                stack += [(each, lost) for each in self._step(onward, id)]
+                stack += self._step(onward, id, lost)
 
         source = f"FROM {backward} CROSS JOIN label ON node = end AND kind = {kind} WHERE start = ?"
+        source += " AND NOT instr(barred, ' ' || site || ' ')"
         for id in doubted | cleared.keys():
             if kind == IS_OWN or id in changed:
                 inherited = {site for (site,) in self._run(f"SELECT DISTINCT site {source}", (id,))}
@@ -160,7 +210,7 @@ class Graph:
             stack.append((id, causes(id) | inherited))
         for id in changed:  # its new parents lack the labels that it has kept
             if kept := set(self._labels(id, kind)):
-                stack += [(each, kept) for each in self._step(onward, id)]
+                stack += self._step(onward, id, kept)
 
         added: dict[int, Sites] = defaultdict(set)
         while stack:
@@ -168,7 +218,7 @@ class Graph:
             if sites and (gained := sites - self._labels(id, kind)):
                 self._add(id, kind, gained)
                 added[id] |= gained
-                stack += [(each, gained) for each in self._step(onward, id)]
+                stack += self._step(onward, id, gained)
         return {id: sites for id in cleared.keys() | added.keys() if (sites := cleared[id] ^ added[id])}
 
     def _labels(self, id: int, kind: int) -> Sites:
@@ -183,5 +233,7 @@ class Graph:
             self._labels(id, kind).update(sites)
             self._db.executemany("INSERT INTO label VALUES (?, ?, ?)", [(id, kind, site) for site in sites])
 
-    def _step(self, view: str, id: int) -> list[int]:
-        return [end for (end,) in self._run(f"SELECT end FROM {view} WHERE start = ?", (id,))]
+    def _step(self, view: str, id: int, sites: Sites) -> list[tuple[int, Sites]]:
+        """Return the rows to which a row leads, each with those of the sites for which it does."""
+        rows = self._run(f"SELECT end, barred FROM {view} WHERE start = ?", (id,))
+        return [(end, sites.difference(barred.split()) if barred else sites) for end, barred in rows]

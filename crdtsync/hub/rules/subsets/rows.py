@@ -44,7 +44,10 @@ class RowReader:
     def row(self, entity: str, key: str, packed: bytes | None) -> Row | None:
         """A withdrawn record has values, and stays in a two-way system."""
         record = read_published(packed)
-        return row_of(self._keys[entity], key, record.values) if record.exists or record.values else None
+        return self.row_with(entity, key, record.values) if record.exists or record.values else None
+
+    def row_with(self, entity: str, key: str, values: Row) -> Row:
+        return row_of(self._keys[entity], key, values)
 
     def node(self, shape: Shape, entity: str, key: str, packed: bytes | None, matching: Matching) -> Node | None:
         """Return what the graph has to know of a record."""
