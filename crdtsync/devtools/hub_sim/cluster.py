@@ -131,14 +131,15 @@ class SimulatedCluster:
     def restore(self, name: str, backup: bytes) -> Node:
         """Kill the node if it is up, replace its disk as `crdtsync restore` does, and start it.
 
-        If another node is up, it joins that one and gets the later writes back.  Otherwise it founds a new cluster,
-        and the other nodes lose their disks: they join it empty when they are started.
+        If another member is up, it joins that one and gets the later writes back.  Otherwise it founds a new cluster,
+        and the other members lose their disks: they join it empty when they are started.
         """
         if self.is_up(name):
             self.kill(name)
-        is_alone = not self._nodes
+        others = [each for each in self._nodes if each in self.names]
+        is_alone = not others
         self._disks |= {each: SimulatedDisk() for each in (self.names if is_alone else [name])}
-        self._founder = name if is_alone else next(iter(self._nodes))
+        self._founder = name if is_alone else others[0]
         machine = SimulatedMachine(self.time, self._disks[name], self._skews.get(name, 0))
         store = machine.open_store(None, make_config(SETTINGS | self._settings | {"name": name}))
         with tempfile.TemporaryDirectory(prefix="crdtsync-") as directory:

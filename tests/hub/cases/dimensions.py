@@ -99,6 +99,11 @@ class Setting(NamedTuple):
         return self.children != "childless"
 
     @property
+    def is_invited(self):
+        """Return whether the branch has an invited site's node.  With a server, its node is a member without a port."""
+        return self.layout == "sites" and self.engine == "sqlite"
+
+    @property
     def sites(self):
         return [OFFICE, BRANCH, THIRD] if self.layout == "three" else [OFFICE, BRANCH]
 

@@ -14,6 +14,7 @@ from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.stages.outbound.numbers import _Writer
 from tests.cli.running import call
+from tests.hub import invited
 from tests.hub.cases.dimensions import BRANCH, OFFICE, RESTORES_OF_HUB
 from tests.hub.cases.tables import OWN_REGION
 from tests.hub.clock import clock
@@ -119,8 +120,16 @@ class Hubs:
         for name in self._names:
             if name not in self._hubs:
                 node = self._cluster.node(name) if self._cluster.is_up(name) else self._cluster.start(name)
-                config = crdtsync.hub.parse(self._text, self._path)
-                self._hubs[name] = crdtsync.hub.run(node, config, scheduler=self._scheduler_of(name))
+                self._hubs[name] = self._run(node)
+
+    def _run(self, node):
+        text, document = self._text, tomllib.loads(self._text)
+        if self._setting.is_invited:
+            if node.name == BRANCH:
+                return invited.run_site(node, document, BRANCH, self._path.parent)
+            invited.register(node, document, {BRANCH: BRANCH})
+            text = tomlkit.dumps(invited.for_office(document, [BRANCH]))
+        return crdtsync.hub.run(node, crdtsync.hub.parse(text, self._path), scheduler=self._scheduler_of(node.name))
 
     def kill(self, system):
         """Kill the node that is preferred for this system."""
@@ -142,8 +151,7 @@ class Hubs:
     def differences(self, flow):
         """Return what `hub reconcile --limit 0` lists for a flow, at the node that runs its system."""
         hub = next(hub for hub in self._hubs.values() if flow.partition(".")[0] in hub.roles)
-        config = crdtsync.hub.parse(self._text, self._path)
-        (found,) = Reconciler(hub.pipeline.state, config, limit=0).with_store(flow)
+        (found,) = Reconciler(hub.pipeline.state, hub.config.as_loaded, limit=0).with_store(flow)
         assert not (found["error"] or found["skipped"]), found
         return found["differences"]
 
@@ -160,10 +168,11 @@ class Hubs:
     def not_hearing(self, system):
         """The office learns nothing of this database's changes.  A site with a node of its own is cut off.
 
-        A node that is restored meanwhile cannot start before it reaches a member, so then only the log waits.
+        A node that is restored meanwhile cannot start before it reaches another member, so then only the log waits.
         """
-        has_to_join = self._setting.incident in RESTORES_OF_HUB and self._setting.moment == "between"
-        if runners_of(self._setting, system) == [BRANCH] and not has_to_join:
+        setting = self._setting
+        has_to_join = setting.incident in RESTORES_OF_HUB and setting.moment == "between" and not setting.is_invited
+        if runners_of(setting, system) == [BRANCH] and not has_to_join:
             self._cluster.partition([BRANCH])
             yield
             self._cluster.heal()
@@ -181,8 +190,12 @@ class VirtualHubs(Hubs):
     def work(self, seconds):
         clock.sleep(seconds)
 
-    def _open_cluster(self, spokes):
-        return SimulatedCluster(clock.virtual, self._names, spokes=spokes)
+    def _open_cluster(self, sites):
+        members = [name for name in self._names if name not in sites]
+        cluster = SimulatedCluster(clock.virtual, members, has_sites=bool(sites))
+        for name in sites:
+            cluster.add_site(name)
+        return cluster
 
     def _scheduler_of(self, name):
         return clock.virtual

@@ -43,7 +43,10 @@ class Business:
 
     def _is_copied(self):
         copies = [has_ended for _, has_ended in self.hubs.store.rows.items(COPIED)]
-        return bool(copies) and all(copies) and not status(self.hubs.store)["problems"]
+        if not (copies and all(copies)):
+            return False
+        found = status(self.hubs.store)
+        return found["ready"] and not (found["problems"] or found["first_copy"])
 
     def until(self, condition):
         assert clock.virtual.run_until(condition, 40, every=0.5), (self.conflicts(), self.letters())

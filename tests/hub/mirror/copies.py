@@ -38,7 +38,7 @@ def copy_between(request, folder, source, target, seed=0):
             made = empty_site(name, engine, folder, lambda kind: request.getfixturevalue(f"{kind}_server"))
             sites.append(TypedSite(name, engine, stack.enter_context(made).database))
         if source == target == "sqlite":
-            plan = SimpleNamespace(seed=seed, setup=SimpleNamespace(has_nodes=False, is_mesh=False))
+            plan = SimpleNamespace(seed=seed, setup=SimpleNamespace(has_nodes=False, has_invited_sites=False))
             hub = stack.enter_context(simulation(plan, folder, sites)).hub
         else:
             hub = Hub(folder, "")

@@ -18,7 +18,7 @@ CHANCES = {  # a seed costs more with each feature, so most seeds have only a fe
     "is_distant": 0.3, "has_incidents": 0.3, "changes_file": 0.15, "has_nodes": 0.15, "is_mesh": 0.3,
     "is_interleaved": 0.15, "uses_mysql": 0.25,
 }  # fmt: skip
-# These are all the features that the generator cannot combine.  Of two such, a seed keeps the one that it draws first.
+# The generator cannot combine these features, nor the few in `_features`.  A seed keeps the one that it draws first.
 EXCLUSIONS = {
     # SQLite has no interleaved ids.
     "is_virtual": ("is_interleaved", "uses_mysql"),
@@ -98,6 +98,11 @@ class Setup(NamedTuple):
         return transactions if self.is_busy else transactions // QUIET_SHARE
 
     @property
+    def has_invited_sites(self):
+        """The other nodes are members, which all have the file."""
+        return self.has_nodes and self.is_virtual and not self.is_mesh
+
+    @property
     def has_lines(self):
         return self.has_nodes or (self.has_servers and (self.has_outages or self.is_distant))
 
@@ -111,6 +116,10 @@ def _features(dice, drawn):
         excluded = {*EXCLUSIONS.get(name, ()), *(other for other, names in EXCLUSIONS.items() if name in names)}
         if dice.chance(CHANCES[name]) and drawn.isdisjoint(excluded):
             drawn.add(name)
+    if {"has_nodes", "has_subsets"} <= drawn:  # only an invited site's node can have a subset
+        drawn.discard("is_mesh" if "is_virtual" in drawn else "has_nodes")
+    if {"has_nodes", "is_virtual"} <= drawn and "is_mesh" not in drawn:  # an invited site always follows drops
+        drawn.discard("asks_about_drops")
     if drawn.isdisjoint(("is_contended", "has_subsets", "migrates", "reshapes")):  # then it needs other tables
         drawn.add("is_contended" if "uses_mysql" in drawn else "invents_tables")
     return drawn

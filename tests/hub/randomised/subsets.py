@@ -115,7 +115,13 @@ class Subsets:
 
     def move(self, site, dice):
         if self._claim(site, ("shop", client := self._pick(site, "client", dice))):
-            self.run(site, _set("client", client, "{shop} = " + _shop(dice)))
+            shop = dice.choice(SHOPS)
+            if not (self._is_invited(site) and shop == self._trial.all_sites.index(site)):
+                self.run(site, _set("client", client, "{shop} = " + _id("shop", shop)))
+
+    def _is_invited(self, site):
+        """Such a site may not make a row its own whose children it lacks, since that would fetch them."""
+        return self._trial.setup.has_invited_sites and site is not self._trial.source
 
     def _earn(self, site, dice):
         self.add_points(site, self._pick(site, "client", dice), dice.randint(1, 99))
@@ -148,7 +154,7 @@ class Subsets:
 
     def _hand_sale_over(self, site, dice):
         sale, client = self._pick(site, "sale", dice), self._pick(site, "client", dice)
-        if self._claim(site, sale, is_shared=True) and self._claim(site, ("client", sale)):
+        if self._claim(site, sale, is_shared=not self._is_invited(site)) and self._claim(site, ("client", sale)):
             self.run(site, _set("sale", sale, f"client_id = {_id('client', client)}"))
 
     def _cancel_sale(self, site, dice):

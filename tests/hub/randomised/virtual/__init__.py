@@ -6,5 +6,6 @@
 | `connections` | spares SQLite the parsing of its schema for each transaction     |
 | `catalogue`   | spares the hub the reading of definitions that have not changed  |
 | `hubs`        | the nodes with their hubs, and the lines between them            |
+| `invited`     | an office whose branches are invited sites                       |
 | `runtime`     | what `processes.Processes` is in real time                       |
 """

@@ -19,8 +19,10 @@ READY_SECONDS_MAX = 0.3
 class Cluster(SimulatedCluster):
     """Its nodes are down at first.  All but the first have a line, over which their messages come and go."""
 
-    def __init__(self, names, spokes=()):
-        super().__init__(clock.virtual, names, spokes=spokes)
+    def __init__(self, names, *, are_invited=False):
+        super().__init__(clock.virtual, names[:1] if are_invited else names, has_sites=are_invited)
+        for name in names[1:] if are_invited else ():
+            self.add_site(name)
         self.lines = {name: VirtualLine(self, name) for name in names[1:]}
         self.frozen = set()  # the clocks of the nodes whose tasks get no step
         self._line_at = {self._addresses[name]: line for name, line in self.lines.items()}
@@ -100,13 +102,16 @@ class VirtualHub(Hub):
         if self.is_running:
             return
         try:
-            config = crdtsync.hub.load(self.file)
-            self._running = crdtsync.hub.run(self.start_node(), config, scheduler=clock.virtual)
+            self._running = self._run()
         except ConfigError as error:
             log.error("%s", error)
             self.stop()
         else:  # a process works for a moment before it says that it is ready
             clock.sleep(self._running.node.time_source.random.uniform(0, READY_SECONDS_MAX))
+
+    def _run(self):
+        config = crdtsync.hub.load(self.file)
+        return crdtsync.hub.run(self.start_node(), config, scheduler=clock.virtual)
 
     def settle(self):
         settle(self._running)

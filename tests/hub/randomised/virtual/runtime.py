@@ -17,6 +17,7 @@ from tests.hub.clock import clock
 from tests.hub.randomised.nodes import Nodes
 from tests.hub.randomised.virtual.computer import virtual_computer
 from tests.hub.randomised.virtual.hubs import Cluster, VirtualHub
+from tests.hub.randomised.virtual.invited import InvitedNodes
 
 LONG_SECONDS = 3600
 STEP_SECONDS = (0, 0, 0.003, 0.02, 0.06)
@@ -26,7 +27,7 @@ STEP_SECONDS = (0, 0, 0.003, 0.02, 0.06)
 def simulation(plan, folder, sites):
     with virtual_computer(plan.seed), _log_in(folder / "hub.log"), pytest.MonkeyPatch.context() as patch:
         names = [site.name for site in (sites if plan.setup.has_nodes else sites[:1])]
-        with Cluster(names, spokes=() if plan.setup.is_mesh else names[1:]) as cluster:
+        with Cluster(names, are_invited=plan.setup.has_invited_sites) as cluster:
             _lead_commands_to(cluster, names[0], folder, patch)
             yield Simulation(plan.setup, folder, sites, cluster)
 
@@ -38,7 +39,9 @@ class Simulation:
             return VirtualHub(place, cluster, site.name, folder / "hub.log")
 
         self.lines = {site: cluster.lines[site.name] for site in sites if site.name in cluster.lines}
-        if setup.has_nodes:
+        if setup.has_invited_sites:
+            self.hub = InvitedNodes(folder, sites, cluster)
+        elif setup.has_nodes:
             self.hub = Nodes(folder, {site: hub_in(folder / site.name, site) for site in sites})
         else:
             self.hub = hub_in(folder, sites[0])
