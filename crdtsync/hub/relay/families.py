@@ -51,15 +51,12 @@ FAMILIES = [
         """format config key links/ reload had-branches invited/file invited/office/ counter-answers counter-forms/
         last-closed erased/ erasures/ unread-moves merge-requests-answered undecided/ held-question held-answer
         counter-log/accepted/ ids/ ranges-allotted inventory/retired inventory/draining inventory/review
-        inventory/dropped/ released/ undone/ purge""",
+        inventory/dropped/ released/ undone/ purge referring/ ids/*/highest""",
         "none", "all", is_writable=False,
     ),
     *_families("~hub/purge", "none", "all", is_writable=False, is_log=True),
-    # What any node may note about an entity.
-    *_families(
-        """joins/ large/ referring/ inventory/decisions/ ids/*/highest ids/*/drawn/ ids/*/assigned/ news-wanted/""",
-        "none", "all",
-    ),
+    # What any node may note about an entity.  `notes.py` checks a site's writes.
+    *_families("joins/ large/ inventory/decisions/ ids/*/drawn/ news-wanted/", "none", "all"),
     # What each node has to know of all systems.
     *_families(
         """backfills/ restored/ lost-since/ ranges/*/ inventory/series/ counter-log/receipts/*/""", "names", "all"
@@ -79,7 +76,7 @@ FAMILIES = [
         unmerged-spans/ merge-requests/ scanned-ahead/ places/ keys-changed/ spellings/ mirrored/
         claims/ claimed/ withheld/ surveys/ subsets/ renames/notices/ renames/office/positions/
         renames/office/receipts/ counter-log/pages/ counter-log/unfinished/ inventory/systems/ inventory/objects/
-        inventory/own-rows/ inventory/retained/ discarded/ withdrawn/""",
+        inventory/own-rows/ inventory/retained/ discarded/ withdrawn/ ids/*/assigned/ emptied-at-sites/""",
         "names", "owner",
     ),
     *_families(

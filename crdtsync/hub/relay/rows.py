@@ -19,6 +19,7 @@ from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of
 from crdtsync.hub.relay.links import Links
+from crdtsync.hub.relay.notes import Notes
 from crdtsync.hub.relay.records import Records
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.rules.subsets.graph import Name, Sites
@@ -49,7 +50,7 @@ class Owners:
     def __init__(
         self, hub: State, config: HubConfig, routes: Mapping[str, Route], registry: Mapping[str, Site]
     ) -> None:
-        self._hub, self._names = hub, Names(config, routes)
+        self._hub, self.routes, self._names = hub, routes, Names(config, routes)
         self._nodes = {name: site.system for name, site in registry.items()}
         self.office = set(config.systems).difference(config.sites.names if config.sites else ())
 
@@ -112,13 +113,14 @@ class Exchange:
     ) -> None:
         self._hub, self._system, self._copy = hub, system, copy
         self._links, self._records, self._refusals = links, records, refusals
+        self._notes = Notes(hub, system, self._holds)
         self.owners: Owners
 
     # -- from the site
 
     def take(self, rows: Iterable[Row]) -> list[Row]:
         """Copy rows that the site has written.  Returns those that it may not write."""
-        forbidden, taken = [], Writes()
+        forbidden, notes, taken = [], [], Writes()
         for row in rows:
             family, rest = family_of(row)
             if family is None or family in OVERRIDABLE or self.owners.is_unknown(family, rest):
@@ -130,15 +132,34 @@ class Exchange:
             try:
                 if not self._may_write(row, family, rest, theirs, ours):
                     forbidden.append(row)
+                elif family.owner == "none":
+                    notes.append(row)
                 elif theirs is not None and (reason := self._objection(row, theirs)):
                     self._refusals.add(row.key, reason)
                     forbidden += [row] * row.key.startswith(MERGE_QUEUE)
                 else:
-                    taken |= self._with_effects(row, family, theirs, ours)
+                    is_first = family.owner == "first" and ours is None
+                    taken |= {Row(False, owner_key(row)): codec.pack(self._system)} if is_first else {}
+                    taken[row] = theirs
             except UNREADABLE:
                 forbidden.append(row)
         write(self._hub, taken)
-        return forbidden
+        return forbidden + [row for row in notes if not self._take_note(row)]  # which may rest on the other rows
+
+    def _take_note(self, row: Row) -> bool:
+        """Return whether the office now has what the site has."""
+        theirs, ours = row.read(self._copy.store), row.read(self._hub)
+        try:
+            accepted = self._notes.accepted(row.key, theirs, ours, self.owners.routes)
+        except UNREADABLE:
+            return False
+        if row.key.startswith(JOINS) and _start_of_join(accepted) != _start_of_join(ours):
+            # The site that begins or ends a join removes all amounts, but it has only its own.
+            amounts = self._hub.bucket.keys(f"{AMOUNTS}{row.key.removeprefix(JOINS)}/")
+            owners = {key: self._hub.rows.get(owner_key(Row(False, key))) for key in amounts}
+            self._hub.rows.delete_all(key for key, owner in owners.items() if owner != self._system)
+        write(self._hub, {row: accepted} if accepted != ours else {})
+        return accepted == theirs
 
     def _may_write(self, row: Row, family: Family, rest: str, theirs: bytes | None, ours: bytes | None) -> bool:
         if not family.is_writable or family.owner == "none":
@@ -177,17 +198,6 @@ class Exchange:
     def _holds(self, entity: str, key: str) -> bool:
         has_copy = Row(False, state.merged_prefix(entity) + key).read(self._copy.store) is not None
         return has_copy and self._links.may_change(entity, key)
-
-    def _with_effects(self, row: Row, family: Family, theirs: bytes | None, ours: bytes | None) -> Writes:
-        writes: Writes = {}
-        if family.owner == "first" and ours is None:
-            writes[Row(False, owner_key(row))] = codec.pack(self._system)
-        if row.key.startswith(JOINS) and _start_of_join(theirs) != _start_of_join(ours):
-            # The site that begins or ends a join removes all amounts, but it has only its own.
-            amounts = self._hub.bucket.keys(f"{AMOUNTS}{row.key.removeprefix(JOINS)}/")
-            owners = {key: self._hub.rows.get(owner_key(Row(False, key))) for key in amounts}
-            self._hub.rows.delete_all(key for key, owner in owners.items() if owner != self._system)
-        return writes | {row: theirs}
 
     # -- to the site
 
