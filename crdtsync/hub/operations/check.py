@@ -22,6 +22,7 @@ from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.renames import FindFollowed
 from crdtsync.hub.config.risks import risks
+from crdtsync.hub.config.sites.members import members_with_subsets
 from crdtsync.hub.config.subsets import one_way_filters
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.leases.settings import coordinator_for
@@ -230,6 +231,8 @@ def finding(level: str, where: str, system: str, message: str) -> Row:
 def _file(config: HubConfig) -> Iterator[Row]:
     if not config.flows:
         yield finding("warning", config.where(), "", "The file has no [[flows]], so the hub moves no data.")
+    for _, where, message in members_with_subsets(config):
+        yield finding("error", where, "", message)
     doubts = chain(without_listener(config), risks(config), one_way_filters(config), wildcards.left_out(config))
     for where, message in dict.fromkeys(doubts):
         yield finding("warning", where, "", message)

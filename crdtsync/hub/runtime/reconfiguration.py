@@ -15,6 +15,7 @@ from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.elsewhere import require_settings
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.config.sites.members import members_with_subsets
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.stored import has_values
 from crdtsync.hub.recovery import restored_hub
@@ -39,6 +40,9 @@ def check(pipeline: Pipeline) -> None:
     """Raises ConfigError for a change that the stored records cannot follow.  It must write nothing."""
     config, rows, cipher = pipeline.config, pipeline.state.rows, pipeline.cipher
     require_settings(config.whole, pipeline.state.writer)
+    for node, place, text in members_with_subsets(config.whole):
+        if node == pipeline.state.writer or node not in pipeline.state.node.members():  # the office has to remove it
+            raise ConfigError(f"{place}: {text}", changed="")
     pipeline.state.check_format()
     retirement.refuse_what_was_removed(config.whole, pipeline.state)
     try:
