@@ -494,7 +494,7 @@ def test_a_copy_that_is_restored_to_before_a_change_of_key_is_repaired(start, re
 
 @pytest.mark.parametrize("writers", [[0], [1], [0, 1], [1, 0], [1, 2], [2, 1, 0]], ids=str)
 def test_changes_that_restored_nodes_read_again_are_no_lost_updates(start, writers):
-    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 0)", sites=3, has_nodes=True)
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 0)", sites=3, has_nodes=True, is_mesh=True)
     clock.sleep(5)
     trial.sites[writers[0]].run("UPDATE item SET price = 1")
     clock.sleep(3)
