@@ -37,7 +37,7 @@ RESULTS = {
     "log_order.await_log_before_scan", "held_levels.compare_held_levels", "blocked_moves.take_over",
     "rounds.is_urgent", "rounds.pass_for", "gaps.screen", "held_question.step",
     # its verdict on the rows, links or dropped column that it is handed
-    "rows.doubtful_updates", "rows.unechoed_updates", "loaded_rows.is_lost_row", "undated.asks",
+    "rows.unechoed_updates", "loaded_rows.is_lost_row", "undated.asks",
     "undated.without_compared_marks", "reused_ids.pair_newcomers", "questions.about_missing",
     "lost_time.time_of_document", "older_dumps.may_explain_drop",
     "lost_time.undated_since",

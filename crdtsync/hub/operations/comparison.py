@@ -32,7 +32,7 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
-from crdtsync.hub.recovery.rows import doubtful_updates, unechoed_updates
+from crdtsync.hub.recovery.rows import unechoed_updates
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.store.links.edit import Version
@@ -201,24 +201,12 @@ class Comparison:
                 differences = [each for each in differences if (each.field, each.found) not in waiting.items()]
             if differences or self.is_news(key, event, link):
                 found.append(Mismatch(key, event, differences, merged, link))
-            elif lost := self._lost_increments(event, link):
-                found.append(Mismatch(key, event, lost, merged, link))
             elif merged.conflicts and (disputed := side.disputed(merged, link)):
                 self.disputed[key], has_doubts = disputed, True
             if unsent := side.unsent_edits(self._store, key, event, merged, link):
                 self._unsent[key], has_doubts = unsent, True
             has_doubts |= omissions is not None and omissions.note(key, event, merged, link)
         return found, has_doubts
-
-    def _lost_increments(self, event: Event, link: Link) -> list[Difference]:
-        """Return what an unchanged row lacks although it agrees with its record.  The next increment would be wrong."""
-        route = self.side.route
-        updates = {} if event.version is None else doubtful_updates(self._store, route, link, event.version)
-        return [
-            Difference("differing", name, link.known[name], total)
-            for name, total in updates.items()
-            if route.rules.policies.get(name) == "sum" and link.known.get(name, total) != total
-        ]
 
     def standings(self, mismatches: list[Mismatch], *, takes_unknown: bool = False) -> list[Standing]:
         """Return for each whether its difference counts.  A source's unknown row does if it `takes_unknown`."""
@@ -264,7 +252,7 @@ class Comparison:
         return self._has_undone_update(key, event, link)
 
     def _has_undone_update(self, key: str, event: Event, link: Link) -> bool:
-        """Return whether a row looks unchanged only because the application has undone a delivery in a gap."""
+        """Return whether a row looks unchanged only because the application or a restore has undone a delivery."""
         updates = {} if event.version is None else unechoed_updates(self._store, self.side.route, link, event.version)
         return bool(updates) and self.side.is_news(key, event, replace(link, known=link.known | updates))
 

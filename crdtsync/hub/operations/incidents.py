@@ -18,8 +18,8 @@ from crdtsync.hub.operations.partitions import everywhere
 from crdtsync.hub.operations.previews import with_results
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.flow_conflicts import RESULTS_MAX, is_about_flow
-from crdtsync.hub.recovery.counter_totals import SUM
 from crdtsync.hub.recovery.rule import MERGE
+from crdtsync.hub.recovery.undated import SUM
 from crdtsync.hub.spec import Entity
 from crdtsync.hub.store.pii import MASK
 from crdtsync.hub.store.state import OPEN_CONFLICTS, State

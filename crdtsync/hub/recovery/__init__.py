@@ -6,8 +6,7 @@ is stored, and closes only after the last step, so a kill merely repeats the rec
 The rest of the hub reports gaps, waits for a reason that it is given, hands a record over, or shows a finished entry.
 It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` lists the five files that do.
 
-A table has no *trusted base* if it has gone back in time, or if it is two-way and the hub has lost its state.  Its
-rows go by one rule.  Start with `rule.py`.
+Start with `rule.py`.  It says when a table has a *trusted base*, and decides the rows of a table that has none.
 
 | module            | job                                                                                   |
 |-------------------|---------------------------------------------------------------------------------------|
@@ -69,9 +68,7 @@ Any other table has kept its base, so each difference is its own edit, at an unk
    | `rows`                 | separates a row's edits from the hub's deliveries, and marks the undated ones |
    | `undated`              | compares the sides of a field, and holds it if several may be the latest      |
    | `undated_keys`         | asks which key a record gets if several may be the latest                     |
-   | `counter_totals`       | works out the totals that a doubtful counter may have                         |
-   | `unanswered_increments`| doubts a counter whose changes may have cancelled out                         |
-   | `doubted_counts`       | doubts stock levels in the same way                                           |
+   | `doubted_counts`       | doubts a stock level that may have got deliveries in the gap                  |
    | `held_levels`          | has those compared once all their sources are read again                      |
    | `loaded_rows`          | keeps the rows of a load out of the records until it is judged                |
    | `loads`                | says whether the load of an emptied or replaced table is over                 |

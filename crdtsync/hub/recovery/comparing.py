@@ -37,7 +37,7 @@ class Comparing(Pass):
         for row in flow_conflicts.open_conflicts_of(pipeline.state, self._flow.name, "deletions", "restore"):
             flow_conflicts.lapse(pipeline.state, row["id"], "The table is compared again.")
         yield from self._timing.catch_up(self._clock.time())
-        if not self._gap.at_takeover:
+        if not self._gap.lacks_base:
             yield from await_merges(self._job)
         pipeline.follow_renames()
         self._finish_moves()
@@ -103,7 +103,7 @@ class Comparing(Pass):
         """A changed row under the old key may be another record's after a forgotten swap, and must not be moved."""
         work, route = Work(self._job.pipeline.state), self._side.route
         link = work.link(work.record(self._flow.entity, key), route.link_prefix)
-        return self._gap.at_takeover and link.found is not None and bool(link.found.base)
+        return self._gap.lacks_base and link.found is not None and bool(link.found.base)
 
     def _drop_moves(self, is_doubtful: Callable[[str, str], bool]) -> bool:
         """Expect some records under their own keys instead of their old ones.  Return whether there were any."""
@@ -128,7 +128,7 @@ class Comparing(Pass):
         for record in work.records(self._flow.entity, [key, places.get(key).location or key]):
             link = work.link(record, route.link_prefix)
             held_rows.end_finding(record, route, link)
-            gaps.doubt_row(link, work.clock.unique_id(), knows_base=not self._gap.at_takeover)
+            gaps.doubt_row(link, work.clock.unique_id(), knows_base=not self._gap.lacks_base)
             record.dirty[route.link_prefix] = route.rules
             record.touch(())
         if places.get(key).doomed:  # the row that was in the way may have been replaced already

@@ -100,7 +100,7 @@ class DoubtedCounts:
         is_unlogged = record.links[route.link_prefix].correlation == verifications.CORRELATION
         if (found := record.links[route.link_prefix].found) and found.has_gone_back:
             return COUNT_OR_BACKUP
-        if not route.two_way or (gap and not gap.at_takeover):
+        if not route.two_way or (gap and not gap.lacks_base):
             return COUNT
         return LOST_WRITE if gap and gap.state_time and is_unlogged else ANY_WRITE
 

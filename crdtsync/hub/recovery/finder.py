@@ -45,9 +45,7 @@ class RecoveringFinder:
             row = Recovery(work, self._route, ordinary.writer, self._readers, record, arrival, gap)
             sighting.snapshot = row.prepare(sighting.snapshot)
             ordinary.defaults.assume_in_returned_columns(work, record, sighting.link, sighting.snapshot)
-        ordinary.take_first_values(
-            sighting, row.without_found_counters(sighting.snapshot) if row else sighting.snapshot
-        )
+        ordinary.take_first_values(sighting)
         with pending_writes.still_awaiting(sighting.link, sighting.snapshot):
             ordinary.take_echo(sighting)
         ordinary.compare(sighting)
@@ -60,6 +58,6 @@ def _note_doubts(sighting: Sighting, gap: OpenGap) -> None:
     """Withdraw what the ordinary steps take for granted."""
     sighting.may_be_filled_in = True
     sighting.is_next_state = not (gap.has_unknown_writes or gap.may_have_gone_back)
-    sighting.are_all_rows_linked = not (gap.at_takeover or gap.may_have_gone_back)
+    sighting.are_all_rows_linked = not (gap.lacks_base or gap.may_have_gone_back)
     if gap.may_have_gone_back:  # nobody has entered the rows that a load has brought
         sighting.is_missed = False

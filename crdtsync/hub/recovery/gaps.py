@@ -120,12 +120,11 @@ class Gaps:
             if flow.name in self.verified:
                 log.warning("%s is verified at once. %s", flow.name, reason)
                 self._note_truncation(flow, gap)
-                at_takeover = self._is_at_takeover(flow, gap, read_until)
                 self._open(
                     flow,
                     gap.kind,
                     reason,
-                    at_takeover=at_takeover,
+                    lacks_base=self._may_hide_writes(flow, gap, read_until),
                     is_replaced=gap.is_replaced,
                     is_log_whole=gap.is_log_whole,
                     is_only_of_table=bool(gap.resource),
@@ -134,14 +133,14 @@ class Gaps:
                 )
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
-        if self._flows and is_of_log_or_new_table:
+        if self._flows and (gap.kind == "restored" or gap.is_replaced):
             StoredNumbers(self._store, self._flows[0].system).forget()
 
     def note_missing_position(self) -> None:
         """Without a position no connector reports a gap, although a failed node may have read and written."""
         for flow in self._written if self.taken_over_at else ():
             if flow.name in self.verified:
-                self._open(flow, "lost", "A node has failed before its position was replicated.", at_takeover=True)
+                self._open(flow, "lost", "A node has failed before its position was replicated.", lacks_base=True)
 
     def note_move(self) -> None:
         """The system has moved with all its changes.  Its stream finds another log there, but nothing was reverted."""
@@ -161,11 +160,18 @@ class Gaps:
                     note_refill(self._store, flow.name, transaction)
                 del self._truncations[resource]
 
-    def _is_at_takeover(self, flow: Flow, gap: Gap, read_until: float) -> bool:
-        """Return whether the log is gone for a time in which another node may have run the system."""
-        if gap.resource or gap.kind not in ("lost", "failover") or read_until >= self._started:
+    def _may_hide_writes(self, flow: Flow, gap: Gap, read_until: float) -> bool:
+        """Return whether a lost log may have had writes of the hub that no link knows of.
+
+        Those are a delivery without an answer, and all of another node that may have run the system.
+        """
+        if gap.resource or gap.kind not in ("lost", "failover"):
             return False
-        return self._has_unheard or bool(heartbeats.standbys(self._store, self._config.systems[flow.system]))
+        writers = (each.name for each in self._config.flows_of(flow.system) if self._config.two_way(each))
+        if self._config.two_way(flow) and StoredNumbers(self._store, flow.system).lacks_results(writers):
+            return True
+        has_standby = bool(heartbeats.standbys(self._store, self._config.systems[flow.system]))
+        return read_until < self._started and (self._has_unheard or has_standby)
 
     def reason_to_wait(self, route: Route) -> Reason | None:
         """Return None if the table that this route reads may be written now."""
@@ -240,7 +246,7 @@ class Gaps:
         read, passed = set[str](), set[str]()
         for route in self._routes:
             gap = open_gap(self._store, route.flow.name)
-            is_old = gap is not None and gap.at_takeover and self._read_until < gap.since and is_observed(route, gap)
+            is_old = gap is not None and gap.lacks_base and self._read_until < gap.since and is_observed(route, gap)
             (passed if is_old else read).add(route.flow.resource)
         return [event for event in events if event.resource not in passed - read] if passed else events
 

@@ -13,7 +13,6 @@ from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import cascades
 from crdtsync.hub.stages.edits.key_changes import finish_unechoed_move
-from crdtsync.hub.store.links import gaps
 
 
 class LinkNotes:
@@ -21,17 +20,6 @@ class LinkNotes:
 
     def __init__(self, pipeline: Pipeline, side: Side) -> None:
         self._pipeline, self._side = pipeline, side
-
-    def assume_created(self, keys: list[str]) -> None:
-        """Take unanswered creations for applied, so that they are not repeated before their absence is judged."""
-        route, writer = self._side.route, self._side.writer
-        for some in chunks(keys, RECORDS_AT_ONCE):
-            assert writer is not None
-            with self._pipeline.work() as work:
-                for record in work.records(route.flow.entity, some):
-                    if (link := work.link(record, route.link_prefix)).has_unanswered_creation:
-                        gaps.assume_creation(link, writer.mapper.select(record.merged.values))
-                        record.dirty[route.link_prefix] = route.rules
 
     def mark_cascades(self, key_changes: list[Event]) -> None:
         """Mark the references that have followed these keys.  Their tables' logs have shown them as ordinary edits."""

@@ -20,7 +20,7 @@ def is_observed(route: Route, gap: OpenGap | None) -> bool:
 
     A restored hub can trust a table that it only reads, since that has none of the writes which it has forgotten.
     """
-    return gap is not None and (gap.has_gone_back or (gap.at_takeover and route.exact and route.two_way))
+    return gap is not None and (gap.has_gone_back or (gap.lacks_base and route.exact and route.two_way))
 
 
 class Observer:

@@ -31,7 +31,7 @@ class OpenGap(Struct):
     kinds: list[GapKind]
     reason: str
     since: float
-    at_takeover: bool = False  # it may hide writes of the hub, such as another node's, of which no record is left
+    lacks_base: bool = True  # it may hide writes of the hub that no link knows of, as may a gap that 0.7.0 has stored
     is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
     state_time: float = 0  # if the hub was restored: when its state was last current
     transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
@@ -57,11 +57,6 @@ class OpenGap(Struct):
     def may_have_gone_back(self) -> bool:
         """Return whether rows may show an earlier state.  A table that is loaded again may be getting an older dump."""
         return "restored" in self.kinds or self.loaded_at > 0
-
-    @property
-    def may_lack_deliveries(self) -> bool:
-        """Return whether the system may have lost writes that it had answered."""
-        return "restored" in self.kinds or "failover" in self.kinds
 
     @property
     def may_have_older_schema(self) -> bool:
@@ -93,7 +88,7 @@ def note_gap(
     kind: GapKind,
     reason: str,
     *,
-    at_takeover: bool = False,
+    lacks_base: bool = False,
     is_replaced: bool = False,
     is_log_whole: bool = False,
     is_only_of_table: bool = False,
@@ -103,11 +98,11 @@ def note_gap(
     watched_until: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
-    earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), is_log_whole=True)
+    earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), lacks_base=False, is_log_whole=True)
     if "restored" in earlier.kinds and kind != "restored":
         reason = earlier.reason
     kinds = sorted({*earlier.kinds, kind})
-    gap = OpenGap(store.clock.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
+    gap = OpenGap(store.clock.unique_id(), kinds, reason[:1000], earlier.since, earlier.lacks_base or lacks_base)
     is_load = is_replaced or kind == "emptied"
     gap.is_reload, gap.is_replaced = earlier.is_reload or is_load, earlier.is_replaced or is_replaced
     gap.loaded_at = store.clock.time() if is_load else earlier.loaded_at

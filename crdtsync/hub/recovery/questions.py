@@ -61,9 +61,9 @@ class Questions:
         self._gap, self._earlier = gap, earlier
         self.verified_at = report.finished or 0  # the end of the pass before
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
-        self.is_failover = "failover" in self._kinds
+        is_failover = "failover" in self._kinds
         has_lost_writes = gap is not None and "lost" in gap.kinds and gap.has_unknown_writes
-        self.has_lost_changes = self.is_failover or has_lost_writes
+        self._has_lost_changes = is_failover or has_lost_writes
         self.is_cascade = self._kinds == ["cascaded"]  # the database has deleted the rows, as it was told to
         self._cause = self._cause_of(gap)
         self.answer: Answer = ""
@@ -76,7 +76,7 @@ class Questions:
         self._allowed = allowances.allowed(store, self._flow, side.route.fingerprint)
         self._load = None
         if gap is not None and (gap.loaded_at or gap.is_reload):
-            is_usual = not (self.is_failover or self._has_changed)
+            is_usual = not (is_failover or self._has_changed)
             self._load = Load(self._flow, gap, report, self._allowed if is_usual else {}, store.clock.time())
         self._offer: Allowance | None = None
         self._waits_until = 0.0  # without a conflict, for the rest of a reload
@@ -127,7 +127,7 @@ class Questions:
 
     def show_results(self, question: Question) -> None:
         """Let the question after a lost log show what each answer does.  Hold the pipeline's lock."""
-        if question.conflict and (self.has_lost_changes or self._new_keys):
+        if question.conflict and (self._has_lost_changes or self._new_keys):
             flow_conflicts.show_results(self._store, question.conflict, self._results, self._unlisted_results)
 
     def about_load(self, rollback: Rollback, missing: list[str] | None, listed: int) -> Allowance | None:

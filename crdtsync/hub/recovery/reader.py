@@ -39,26 +39,26 @@ class RecoveringReader:
         if gap and is_observed(self._route, gap):
             return self._observe(work, reading, gap)
         if cause := self._cause_of_whole_hold(work):
-            return self._reader.take(work, reading, Observer(self._route, knows_base=not cause.at_takeover))
+            return self._reader.take(work, reading, Observer(self._route, knows_base=not cause.lacks_base))
         if gap is None and (restore := _unanswered_restore(work, self._route)):
             finder = RestoredTable(self._route, self._reader.finder, restore, is_compared=True)
             return self._reader.take(work, reading, finder)
         if gap and gap.former_keys and self._awaits_joining(work, reading, gap):
             return reading.finding("ignored")  # the pass after the answer reads the row
-        if work.cached(OUTDATED + self._flow.name) or (gap and gap.at_takeover):
+        if work.cached(OUTDATED + self._flow.name) or (gap and gap.lacks_base):
             arrival.origin = replace(arrival.origin, follows_failure=True)
         return self._reader.take(work, reading, self._finder)
 
     def _observe(self, work: Work, reading: Reading, gap: OpenGap) -> Finding:
         if gap.has_gone_back and self._has_left_filter(work, reading):
             reading = _as_missing(reading)
-        if not (gap.at_takeover or self._flow.is_keyless):
+        if not (gap.lacks_base or self._flow.is_keyless):
             finder = RestoredTable(self._route, self._reader.finder, gap, is_compared=False)
             return self._reader.take(work, reading, finder)
         if _is_plain_update(reading) and not Places(work, self._route).records_at(reading.key or ""):
             return reading.finding("ignored")  # the hub may have moved the row here, which the comparison finds out
         reading.arrival.origin = replace(reading.arrival.origin, is_compared=True)
-        observer = Observer(self._route, has_gone_back=gap.has_gone_back, knows_base=not gap.at_takeover)
+        observer = Observer(self._route, has_gone_back=gap.has_gone_back, knows_base=not gap.lacks_base)
         return self._reader.take(work, reading, observer)
 
     def _cause_of_whole_hold(self, work: Work) -> OpenGap | None:
@@ -72,7 +72,7 @@ class RecoveringReader:
             return None
         names = (each.flow.name for each in self._readers)
         gaps = (open_gap(work.state, name) or compared_gap(work.state, name) for name in names)
-        return next((gap for gap in gaps if gap and gap.at_takeover), None) or compared_gap(work.state, self._flow.name)
+        return next((gap for gap in gaps if gap and gap.lacks_base), None) or compared_gap(work.state, self._flow.name)
 
     def _awaits_joining(self, work: Work, reading: Reading, gap: OpenGap) -> bool:
         """Return whether a logged update is about a new row that may be a missing one.  Follow it to another key."""

@@ -131,7 +131,7 @@ def verify_at_once(
                 flow.name,
                 kind,
                 reason,
-                at_takeover=is_hub_restore and flow.inbound,
+                lacks_base=is_hub_restore and flow.inbound,
                 is_log_whole=is_hub_restore,  # a log that does not reach back to that state gets a gap of its own
                 state_time=state_time,
                 lacks_mark=lacks_mark,

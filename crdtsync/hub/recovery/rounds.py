@@ -23,6 +23,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import Report
 from crdtsync.hub.tasks.steps import Signal
 
@@ -148,6 +149,8 @@ class RecoveryRound(Round):
                 pass_on_cascade(pipeline.config, pipeline.state, pipeline.routes.values(), flow)
                 if self._is_observed:
                     note_comparison(pipeline.state, flow.name, self.gap)
+                    if writer := self.schedule.side.writer:  # the links now show what became of its last delivery
+                        StoredNumbers(pipeline.state, flow.system).note_sending(writer.flow.name, lacks_results=False)
                 drop_gap(pipeline.state, flow.name)
                 self.gaps.stop_watching(flow)
         self.gaps.release_brake(flow, was_asked=was_asked)

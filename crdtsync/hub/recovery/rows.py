@@ -1,11 +1,12 @@
-"""Reads a database's rows where its log cannot tell who has changed them, or when.
+"""Reads the rows of a table that has kept its base, where its log cannot tell who has changed them, or when.
 
-That is so after a lost log, a failover, and a time in which the hub file has left the table out.  A field is *hidden*
-from then until its row has shown it once.  After that, the log is believed.
+That is so after a lost log, a migration, and a time in which the hub file has left the table out.  The hub knows the
+outcome of each delivery, or the table would have no trusted base.  A field is *hidden* from the gap until its row has
+shown it once.  After that, the log is believed.
 
 - A delivery that was answered is in the row, even if its echo is lost.  So a return to the earlier value is an edit.
 - A hidden value that agrees with the record is no edit.
-- Any other hidden difference is an edit with the mark FOUND.  `undated.py` compares it with the other sides.
+- Any other hidden difference is an edit.  A counter's is added, and the others get the mark FOUND for `undated.py`.
 - An echo shows the whole row, so its hidden differences are left for the next update or for verification.
 """
 
@@ -20,7 +21,6 @@ from crdtsync.hub.records.generated_keys import keys_can_clash
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import OpenGap, is_compared, open_gap
-from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.store.links import assumptions, corrections, gaps, observation, pending_writes
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
@@ -31,30 +31,19 @@ from crdtsync.hub.store.links.edit import (
     Snapshot,
     Version,
     is_dated,
-    moved,
-    next_edit,
     time_of,
 )
 from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.state import State
 
 
 def unechoed_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
-    """Return the values that a row had certainly got by a version, and whose echoes an open gap has swallowed."""
+    """Return the values that a row had got by a version, and whose echoes an open gap has swallowed."""
     gap = open_gap(store, route.flow.name) if link.pending_versions else None
-    return _answered_before(store, route, link, version, gap) if gap and _has_lost_only_log(gap) else {}
-
-
-def doubtful_updates(store: State, route: Route, link: Link, version: Version) -> Snapshot:
-    """Return the answered values without an echo that a failover may have taken from a row."""
-    gap = open_gap(store, route.flow.name) if link.pending_versions else None
-    return _answered_before(store, route, link, version, gap) if gap and gap.may_lack_deliveries else {}
-
-
-def _answered_before(store: State, route: Route, link: Link, version: Version, gap: OpenGap) -> Snapshot:
+    if gap is None or not (gap.has_gone_back or _has_lost_only_log(gap)):
+        return {}
     if is_compared(store, route.flow.name, route.fingerprint, gap):
         return {}
     is_unseen = link.synced <= max(gap.since, gap.lost_at)
@@ -67,7 +56,7 @@ def _answered_before(store: State, route: Route, link: Link, version: Version, g
 
 
 def _has_lost_only_log(gap: OpenGap) -> bool:
-    return not (gap.is_log_whole or gap.may_lack_deliveries or gap.may_have_gone_back)
+    return not (gap.is_log_whole or gap.may_have_gone_back)
 
 
 class Recovery:
@@ -91,24 +80,21 @@ class Recovery:
         self._is_answer = self._is_compared and arrival.origin.kind == "scan"  # a person has chosen this row
         is_unread = not (gap.is_log_whole or self._is_compared)
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
-        self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
+        self._is_unseen |= gap.lacks_base and arrival.origin.kind == "scan"
         echoed = [each.seen for each in link.written.values()] if self._is_unseen else []
         self._received_until = max(echoed, default=NEVER)  # the time of the last edit that it had got before the gap
         self._shown_at = max(map(time_of, link.edits.values()), default=NEVER) if self._is_unseen else NEVER
         self._unshown = set(link.versions)  # the fields that the row's last own edit may not have shown then
         self._is_new_row = not link.known.get(EXISTS)
-        self._may_be_copy = False
         self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
         self._hidden: set[str] = set()
-        self._doubted: set[str] = set()  # the fields whose first values may be from the hub
-        self._unexplained: Snapshot = {}  # the counters that may hold unknown deliveries, as the gap has left them
 
     def prepare(self, snapshot: Snapshot) -> Snapshot:
         """Give the link all that is no edit.  Returns the part of the snapshot that it is to observe."""
         link, version = self._link, self._arrival.version
         if not snapshot[EXISTS]:
             is_lost = self._gap.has_unknown_writes and not self._event.own and version >= link.version
-            if is_lost and link.pending.get(EXISTS):  # verification asks first if the insert may be lost too
+            if is_lost and link.pending.get(EXISTS):
                 gaps.take_hidden_creation(link)
                 self._record.dirty[self._route.link_prefix] = self._route.rules
             is_undated = self._gap.has_unknown_writes and not (self._gap.may_have_gone_back or self._is_compared)
@@ -128,23 +114,23 @@ class Recovery:
                 if self._policy(name) == "sum":  # the gap explains the total in the answer
                     pending_writes.deny_rounding(link, name)
             return certain
-        before = snapshot | counters_before(self._route, self._event)
         for name in (name for name in names if name != EXISTS):
             if self._policy(name) == "sum":
-                self._prepare_counter(name, before[name], snapshot[name])
+                if self._is_delivered(name) and (self._gap.has_unknown_writes or self._is_answer):
+                    self._take({name: link.pending[name]})
             elif self._gap.has_unknown_writes or name in self._hidden:
                 self._prepare_value(name, snapshot[name])
         return snapshot
 
     def _take_unechoed_deletion(self) -> None:
-        """Make a row new that follows an answered deletion.  Unless the log shows its insert, a person decides."""
+        """Make a row new that follows an answered deletion."""
         link, arrival, merged = self._link, self._arrival, self._record.merged
         is_deleted = link.pending.get(EXISTS) is False and not (merged.exists or link.is_removed)
         is_later = arrival.version >= link.version and (arrival.origin.kind == "scan" or self._event.type == "insert")
         if is_deleted and is_later and self._is_unseen and _has_lost_only_log(self._gap) and not self._event.own:
             observation.observe(link, self._route.rules, {EXISTS: False}, link.version, arrival.time, own=True)
             self._record.dirty[self._route.link_prefix] = self._route.rules
-            self._is_new_row = self._may_be_copy = True
+            self._is_new_row = True
 
     def _policy(self, name: str) -> str:
         return self._route.rules.policies.get(name, "lww")
@@ -158,29 +144,19 @@ class Recovery:
         self._record.dirty[self._route.link_prefix] = self._route.rules
 
     def _take_creation(self, row: Snapshot) -> None:
-        """The hub has set out to insert this row.  If that has failed or is lost, it can be the application's own."""
+        """The hub has set out to insert this row.  Without an answer or an echo, it can be the application's own."""
         link, merged = self._link, self._record.merged
-        is_answered = bool(link.pending.get(EXISTS) and link.synced)
+        is_ours = self._route.flow.has_local_ids or link.pending.get(EXISTS) or self._event.own
+        if not (is_ours or (merged.exists and not keys_can_clash(self._work.state, self._route))):
+            return
         sent = {name: value for name, value in (merged.values | link.pending).items() if name in link.written}
         sent = {name: value for name, value in sent.items() if name in row and name != EXISTS}
-        has_arrived = is_answered and not self._gap.may_lack_deliveries
-        delivered = {name for name in sent if has_arrived and self._is_delivered(name)}
-        is_ours = self._route.flow.has_local_ids or has_arrived
-        is_ours |= self._event.own or (bool(sent) and sent.items() <= row.items())
-        if not (is_ours or (merged.exists and not keys_can_clash(self._work.state, self._route))):
-            self._may_be_copy |= self._event.type != "insert"  # then the comparison knows that it is none
-            return
         self._is_new_row = False
         self._take({EXISTS: True} | (sent if merged.exists else row))
         for name in sent if merged.exists else ():
             # The record may have been created again since this insert, which then lacks the edits of that creation.
-            if merged.time_of(name) <= min(link.created_at, merged.time_of(EXISTS)):
-                time = merged.time_of(name)
+            if (time := merged.time_of(name)) <= min(link.created_at, merged.time_of(EXISTS)):
                 assumptions.assume_written(link, name, Written(sent[name], sent[name], time, time))
-            elif name not in delivered and row[name] != sent[name] and self._policy(name) not in ACCUMULATING:
-                # The field has been edited since, and no answer shows which of its values the row has got.
-                gaps.doubt_created_value(link, name)
-                self._doubted.add(name)
 
     def _is_certain_in_echo(self, name: str, value: object) -> bool:
         """Return whether a value cannot come from the gap."""
@@ -216,7 +192,7 @@ class Recovery:
         is_unchanged = equal(value, link.known.get(name, UNKNOWN)) and name not in self._unechoed
         if is_unchanged or (self._is_new_row and not merged.exists):
             return
-        if self._is_delivered(name) and (value == link.pending[name] or not self._gap.may_lack_deliveries):
+        if self._is_delivered(name):
             self._take({name: link.pending[name]})
         is_side = self._policy(name) == "ledger"
         agrees = equal(value, merged.values.get(name, UNKNOWN)) and time_of(link.edits.get(name)) <= merged.time_of(
@@ -226,65 +202,23 @@ class Recovery:
             assumptions.assume_form(link, name, value, value, merged.time_of(name))
             self._take({name: value})
 
-    def _prepare_counter(self, name: str, value: object, new: object) -> None:
-        """What the answered deliveries do not explain is the system's own change, unless there may be others.
-
-        `value` is from before the event if the log has that, and `new` is from after it.
-        """
-        link, gap = self._link, self._gap
-        may_be_lost = gap.may_lack_deliveries and name in link.pending and not self._is_answer
-        if (
-            self._is_delivered(name)
-            and (gap.has_unknown_writes or self._is_answer)
-            and (value == link.pending[name] or not may_be_lost)
-        ):
-            self._take({name: link.pending[name]})
-        if self._writer is None or name not in self._hidden or not self._is_written(name):
-            return
-        if name not in link.known:
-            if not (self._is_new_row and self._may_be_copy) or self._route.flow.fields[name].start == "shared":
-                return  # it is an opening
-            if value == self._record.merged.values.get(name):
-                self._take({name: value})
-        is_unanswered = StoredNumbers(self._work.state, self._route.flow.system).lacks_results(self._writer.flow.name)
-        is_unanswered &= not gap.is_only_of_table  # then the log has kept its echo
-        is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered
-        if is_in_doubt and value != link.known.get(name):
-            self._unexplained[name] = value
-            if new == link.known.get(name):  # the event would cancel the hidden change, and leave no edit to mark
-                edit = next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER)
-                corrections.take_edit(link, name, edit)
-                assumptions.pass_over(link, {name: value})
-
-    def without_found_counters(self, snapshot: Snapshot) -> Snapshot:
-        """Leave out the counters of a forgotten row, which are compared after the merge and so are no openings."""
-        found = self._unexplained.keys() - self._link.known.keys()
-        return {name: value for name, value in snapshot.items() if name not in found}
-
     def mark(self, edited: Sequence[str]) -> None:
         """Mark those of the edits that the link has just found which were hidden."""
         link = self._link
-        if EXISTS in edited and self._may_be_copy and self._is_new_row and not link.edits[EXISTS].value:
-            gaps.doubt_deleted_row(link)
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
             edit = link.edits[name]
             if name == EXISTS and not edit.value:
                 corrections.mark(link, name, Basis.FOUND)
             elif name == EXISTS:
                 self._mark_creation()
-            elif name in self._unexplained:
-                share = moved(edit.value, link.known[name], self._unexplained[name])
-                corrections.mark(link, name, Basis.FOUND, share=share)
             elif self._policy(name) == "ledger":
                 time = None if edit.value is None else max(edit.time, self._arrival.time)
                 corrections.mark(link, name, Basis.FOUND, time)
-            elif not self._is_compared and self._policy(name) not in (*ACCUMULATING, "fww"):
-                if name in self._doubted or (self._is_new_row and self._may_be_copy and self._is_written(name)):
-                    # Even a null may be an edit.
-                    corrections.mark(link, name, Basis.FOUND, max(edit.time, self._arrival.time))
-                elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
-                    self._note_unsent_predecessor(name)
-                    corrections.mark(link, name, Basis.FOUND)
+            elif self._is_compared or self._policy(name) in (*ACCUMULATING, "fww"):
+                continue
+            elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
+                self._note_unsent_predecessor(name)
+                corrections.mark(link, name, Basis.FOUND)
 
     def _note_unsent_predecessor(self, name: str) -> None:
         """Let an edit follow one that was not sent since it repeated the row's value, if that one preceded the gap.
@@ -332,5 +266,3 @@ class Recovery:
             after = max(edit.after, self._record.merged.deleted_at if is_key_free else NEVER)
             earliest = after + TICK if after > NEVER else NEVER
             corrections.date_edit(link, EXISTS, max(min(edit.time, since), earliest))
-        if self._may_be_copy:
-            corrections.mark(link, EXISTS, Basis.FOUND)

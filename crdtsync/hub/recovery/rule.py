@@ -1,8 +1,14 @@
-"""Decides a row of which the hub cannot know who has changed it, or when.  It uses no clock, likeness or history.
+"""Decides what counts as proof after a gap.  The hub acts alone only on proof, and otherwise asks a person.
 
-That is so for a table that has gone back in time, and for a two-way table after the hub has lost its state.  What a log
-has shown since the gap needs no decision; see `restored_tables.py`.  The hub acts alone only on proof, and `decide` is
-all that counts as proof:
+A table has a *trusted base* if its links show all that the hub has given it.  Each difference from the link is then
+that side's own edit, at an unknown time.  A counter's is added, and any other wins unless it has a rival that may be
+later, which `undated.py` asks about.  The base is lost
+
+- if the table has gone back in time, or its database lacks the number of a delivery that it has answered;
+- if the table is two-way, and the gap may hide writes of the hub: those of a lost state, or a delivery without answer.
+
+This module decides the rows of such a table, and uses no clock, likeness or history.  What a log has shown since the
+gap needs no decision; see `restored_tables.py`.  `decide` accepts a row if all of these hold:
 
 - All sides have the same row, or all lack it.
 - Their counters equal the record's, and have not moved.  Two sales from 100 leave 99 on both sides, and in the record

@@ -12,7 +12,6 @@ from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.places import Places, present_key
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery import unanswered_increments
 from crdtsync.hub.recovery.changed_keys import find_similar_rows
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
@@ -27,7 +26,6 @@ from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
-from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
 
@@ -72,8 +70,6 @@ class SourceRecovery(SourcePass):
         self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
         self._is_load_unjudged = gap.loaded_at > 0
         self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
-        self._unanswered_at = _time_of_hidden_delivery(job, gap)
-        self._maybe_sent: set[str] = set()  # the keys that this delivery may have had
         self._remainders: Remainders | None = None
 
     def run(self) -> Steps[Question | None]:
@@ -98,7 +94,6 @@ class SourceRecovery(SourcePass):
             raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
         yield from self._note_needless_deletions()
-        self._review_unanswered_increments()
         if self._flow.is_keyless and self._side.route.two_way:
             report_doubles(self._job.pipeline, self._side.route, self._gap, self._taken, self._gone)
         if self._comparison.unjudged:
@@ -116,8 +111,6 @@ class SourceRecovery(SourcePass):
     # -- the rows that the table has
 
     def _judge(self, suspects: Suspects) -> Steps[None]:
-        if self._unanswered_at:
-            self._maybe_sent.update(each.key for each in suspects.mismatches)
         if self._flow.is_keyless and self._side.route.two_way and not self._gap.may_have_gone_back:
             yield from self._prepare_remainders(suspects)
         yield from super()._judge(suspects)
@@ -148,8 +141,6 @@ class SourceRecovery(SourcePass):
         if self._gap.may_have_gone_back and (mismatch.merged.version or mismatch.link.known):
             may_have_moved = False  # a row under a former key is what a backup would have
         (self._unknown if may_have_moved else self._missed).append(mismatch)
-        # A failover may have lost the row's deletion, which only a pass without the gap repeats.
-        self.repairs.has_queued |= self._questions.is_failover and mismatch.link.pending.get(EXISTS) is False
 
     def _limit_deferred(self) -> None:
         if self._is_load_unjudged and len(self._missed) > HELD_ROWS_MAX:
@@ -271,20 +262,8 @@ class SourceRecovery(SourcePass):
 
     # -- the records that it lacks
 
-    def _had_by_system(self, absent: list[Mismatch]) -> set[str]:
-        unanswered = [each.key for each in absent if self._may_have_been_created(each)]
-        self._notes.assume_created(unanswered)
-        return super()._had_by_system(absent).union(unanswered)
-
-    def _may_have_been_created(self, mismatch: Mismatch) -> bool:
-        """Return whether an unanswered write may have created the missing row, and the gap hides its deletion."""
-        gaps, route = self._job.source.gaps, self._side.route
-        is_hidden = self._questions.has_lost_changes and route.exact and route.flow.deletes
-        is_first_pass = not self._questions.answer
-        return is_hidden and is_first_pass and mismatch.link.has_unanswered_creation and gaps.holds_writes(route)
-
     def _may_have_lost_insert(self, mismatch: Mismatch) -> bool:
-        return self._questions.is_failover or not mismatch.link.synced
+        return not mismatch.link.synced
 
     def _judge_vanished(self, vanished: dict[str, Vanished], doubtful: dict[str, Vanished]) -> Steps[None]:
         for deletions in deleted_since_backup(self._job, self._gap.state_time):
@@ -318,27 +297,6 @@ class SourceRecovery(SourcePass):
                 self.repairs.note_absence(keys)
                 self._gone.extend(keys)
                 yield from self._rest(asked_system=False)
-
-    # -- counters that look unchanged
-
-    def _review_unanswered_increments(self) -> None:
-        pipeline, writer, sent_at = self._job.pipeline, self._side.writer, self._unanswered_at
-        if writer is None or not sent_at:
-            return
-        delivery = unanswered_increments.UnansweredDelivery(pipeline.state, self._side.route, writer, sent_at)
-        for keys in chunks(sorted(self._maybe_sent | delivery.changed_keys()), KEYS_AT_ONCE):
-            with pipeline.work() as work:
-                delivery.review(work, keys)
-
-
-def _time_of_hidden_delivery(job: Job, gap: OpenGap) -> float:
-    """Return when a flow with counters sent a delivery whose outcome a new gap hides, or 0."""
-    writer, question = job.side.writer, job.report.question
-    if writer is None or gap.is_log_whole or gap.is_only_of_table or gap.may_have_gone_back:
-        return 0
-    if question is not None and question.gap == gap.id:
-        return 0
-    return StoredNumbers(job.pipeline.state, writer.flow.system).unanswered_at(writer.flow.name)
 
 
 def _is_unknown(mismatch: Mismatch) -> bool:

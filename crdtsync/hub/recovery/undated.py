@@ -4,7 +4,6 @@
 
 - A side whose value another system has replaced is only behind.
 - An edit that a log shows after that time wins, and so does a found value whose system had all others.
-- A counter is in doubt if a found change may hold deliveries, and other sides have moved too.
 - Without any gap, a shop's times may leave the order open; see `stages/merge/coarse_times.py`.
 
 The field is then held in every system.  Its conflict is a part of the one question of `operations/incidents.py`.
@@ -16,11 +15,9 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.flow_conflicts import result
-from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settling import without_doubts
 from crdtsync.hub.records.work import EntityWork
-from crdtsync.hub.recovery.counter_totals import UNCOUNTED, DoubtedCounter, found_changes
 from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.coarse_times import possibly_later
@@ -28,7 +25,7 @@ from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.contested_deletions import is_about_edits
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated, moved, total
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
@@ -38,9 +35,7 @@ UNDATED = (
     "only told when the whole record last changed."
 )
 REINSERTED = "One system has deleted this row and another has inserted it again, and a gap hides which came last."
-UNDELETED = (
-    "The record was deleted, and a gap hides whether this row is the hub's copy of it or a new one with the same key."
-)
+SUM = "sum"  # the side of a counter that has all changes
 
 
 class UndatedEdits:
@@ -75,23 +70,13 @@ class UndatedEdits:
 
     def asks_about_row(self, record: Record, candidates: list[Candidate]) -> bool:
         """Open or update the question whether a record exists, if it needs one.  Returns whether it does."""
-        if sides := self._undeleted(record, candidates):
-            self._ask(record, EXISTS, Field(), sides, UNDELETED)
-        elif sides := self._reinserted(record, candidates):
+        if sides := self._reinserted(record, candidates):
             if not record.merged.exists:  # the deletion must not void the values of the row that may stay
                 record.merged.deleted_at = min(record.merged.deleted_at, self._last_received(record, sides[-1]))
             self._ask(record, EXISTS, Field(), sides, REINSERTED)
         elif not is_about_edits(self._conflicts.open_row(record, EXISTS)):
             self._conflicts.close(record, EXISTS, "lapsed", None, reason="A later edit settled it.")
         return bool(sides)
-
-    def _undeleted(self, record: Record, candidates: list[Candidate]) -> list[Candidate]:
-        """Return the sides if a deleted record's row was found where the hub's insert has had no certain outcome."""
-        deletions = [one for one in candidates if not one.value]
-        rows = [one for one in candidates if one.value and self._basis(record, EXISTS, one) is Basis.FOUND]
-        rows = [one for one in rows if (link := self._link(record, one.link)).exists and EXISTS in link.written]
-        is_open = not record.merged.exists and rows and deletions and candidates[-1] in (*rows, *deletions)
-        return [deletions[-1], *rows] if is_open else []
 
     def _reinserted(self, record: Record, candidates: list[Candidate]) -> list[Candidate]:
         """Return the sides if a row was found missing, and another system may have inserted its own again since."""
@@ -162,26 +147,15 @@ class UndatedEdits:
         return last.after if is_hidden else last.time
 
     def _asks_about_counter(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> bool:
-        links = {link: self._link(record, link) for link, route in self._routes.items() if route.two_way}
-        if not (marks := found_changes(links, name, is_asked=record.merged.open_conflict(name) == "manual")):
-            return False
+        """Add later changes to all sides of a question from before the field became a counter, or from 0.7.0."""
         asked = self._conflicts.open_row(record, name) or {}
-        judged_until = asked.get("judged_until", self._judged_until(record, name))
-        if not (marks := {link: mark for link, mark in marks.items() if mark.time > judged_until}):
+        if not (asked.get("incident") and asked["kind"] == "manual"):
             return False
-        counter = DoubtedCounter(name, self._routes, links, marks, candidates, asked)
-        if sides := counter.sides():
-            self._ask(record, name, field, sides, UNCOUNTED)
-            record.merged.conflicts[name].since = candidates[-1].time  # an answer settles all that was found so far
-            (self._conflicts.open_row(record, name) or {}).update(counter.notes, judged_until=judged_until)
-        elif not record.merged.open_conflict(name):
-            record.merged.conflicts[name], record.merged_changed = ConflictMark("", "", candidates[-1].time), True
-        return bool(sides)
-
-    def _judged_until(self, record: Record, name: str) -> float:
-        """Return the time up to which an answer or a comparison has settled the found changes of a counter."""
-        judged = record.merged.conflicts.get(name)
-        return BLANK if judged is None or judged.since is None or judged.kind else judged.since
+        totals = {side["system"]: side["value"] for side in asked["sides"]}
+        then, now = totals.setdefault(SUM, record.merged.values.get(name)), total([one.value for one in candidates])
+        sides = [candidates[-1]._replace(system=each, value=moved(value, then, now)) for each, value in totals.items()]
+        self._ask(record, name, field, sides, asked["reason"])
+        return True
 
     def _ask(self, record: Record, name: str, field: Field, sides: list[Candidate], reason: str) -> None:
         """Every system that has the field is a side, so that one answer can choose it for all records."""

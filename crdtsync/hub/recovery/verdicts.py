@@ -21,7 +21,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN, Snapshot, just_after
 from crdtsync.hub.store.logs.verifications import CORRELATION
 
-REASON = "After a restore or a takeover, the hub cannot prove which database has this row right."
+REASON = "After a gap in what it knows, the hub cannot prove which database has this row right."
 BEFORE_FIRST_VALUES = -0.25  # dates the deletion of a row without a record, which a cascade may rightly bring again
 
 
@@ -118,12 +118,13 @@ class Verdict:
             at = at if merged.version else BEFORE_FIRST_VALUES
         if merged.is_held:
             merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", at)
-        has_coarse_times = case.conflict is not None and any(route.rules.history for route in case.readers)
         for name in names:
             self._merger.conflicts.close(record, name, "lapsed", None, reason="The row was decided as a whole.")
-            self._merger.overrule(self._work, record, name, row[name], at)
-            if has_coarse_times and name != EXISTS and name not in case.counters:
-                merged.conflicts[name] = ConflictMark("", "", at)  # an unread edit of that second is then asked about
+            if case.conflict is None or name == EXISTS or name in case.counters:
+                self._merger.overrule(self._work, record, name, row[name], at)
+            else:  # the value may be from any time before the question, so an unread edit from then is asked about
+                self._merger.overrule(self._work, record, name, row[name], latest := max(at, case.conflict["time"]))
+                merged.conflicts[name] = ConflictMark("", "", latest)
         if names == [EXISTS] and not (row[EXISTS] or merged.version) and case.conflict is not None:
             merged.version = next_version(0, self._work.clock.time())  # so that the hub's forgotten copies go too
         for name, link in case.links.items():

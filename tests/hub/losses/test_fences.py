@@ -118,21 +118,21 @@ def test_a_flow_also_waits_for_the_reasons_of_its_source(writer):
 
 
 def test_a_write_to_a_counter_is_noted_as_in_doubt_until_its_result_is_stored(writer):
-    assert not writer.stored.lacks_results("item")
+    assert not writer.stored.lacks_results(["item"])
     writer.send()
-    assert writer.stored.lacks_results("item")
+    assert writer.stored.lacks_results(["item"])
     writer.database.commit()
-    assert writer.stored.lacks_results("item")
+    assert writer.stored.lacks_results(["item"])
     writer.numbers.note_confirmed(writer.flow)
     writer.give_up()  # as when the flow is closed
-    assert not (writer.stored.lacks_results("item") or writer.needs_fence)
+    assert not (writer.stored.lacks_results(["item"]) or writer.needs_fence)
 
 
 def test_a_write_that_fails_before_its_commit_needs_neither_a_fence_nor_the_log(writer):
     writer.send()
     assert writer.numbers.has_sent_no_commit(writer.flow)
     writer.give_up()
-    assert not (writer.needs_fence or writer.settle() or writer.stored.lacks_results("item"))
+    assert not (writer.needs_fence or writer.settle() or writer.stored.lacks_results(["item"]))
 
 
 @pytest.mark.parametrize(("is_applied", "is_answered"), [(False, False), (True, False), (True, True)])
@@ -142,9 +142,9 @@ def test_a_commit_without_stored_results_waits_for_the_log_if_it_was_applied(wri
     writer.send()  # a further call of the same batch
     assert not writer.numbers.has_sent_no_commit(writer.flow)
     writer.give_up()
-    assert writer.needs_fence and writer.stored.lacks_results("item")
+    assert writer.needs_fence and writer.stored.lacks_results(["item"])
     assert writer.settle() == ({"item"} if is_applied else set())
-    assert not writer.needs_fence and writer.stored.lacks_results("item") == is_applied
+    assert not writer.needs_fence and writer.stored.lacks_results(["item"]) == is_applied
     writer.deliver()
 
 

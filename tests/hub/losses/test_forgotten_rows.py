@@ -5,7 +5,6 @@ import pytest
 from crdtsync.hub import Unavailable
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows
 from tests.hub.losses.site import execute, flow, rows
-from tests.lengths import first_few
 
 NUMBERED = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, price INTEGER, colour TEXT)"
 NAMED = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, price INTEGER, colour TEXT)"
@@ -178,20 +177,27 @@ def edit_all_but_the_name_unseen(site, erp, branch, *, ids, loss, is_answered):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("ids", "loss", "is_answered"),
-    [("local", "fail_over", True), ("local", "lose_log", False), ("shared", "lose_log", True)],
+    [
+        ("local", "fail_over", True),
+        ("local", "lose_log", False),
+        ("shared", "lose_log", True),
+        ("shared", "fail_over", True),
+    ],
 )
 def test_a_copy_is_recognised_however_much_of_it_was_edited_in_a_gap(site, pair, ids, loss, is_answered):
     edit_all_but_the_name_unseen(site, *pair, ids=ids, loss=loss, is_answered=is_answered)
+    if not is_answered:
+        site.answer("hub")
+        site.wait(10)
     assert [[row[1] for row in rows(each)] for each in pair] == [["Desk"], ["Desk"]]
     assert not site.status()
 
 
-@pytest.mark.parametrize("is_answered", first_few([False, True]))
 @pytest.mark.parametrize(("side", "kept"), [("branch", [(1, "Lamp", 12, "blue")]), ("erp", [])])
-def test_a_person_decides_about_a_row_that_may_be_a_new_one(site, pair, side, kept, is_answered):
-    """The hub's insert may have failed or been lost, and the application may have used the key."""
+def test_a_person_decides_about_a_row_that_may_be_a_new_one(site, pair, side, kept):
+    """The hub's insert may have failed, and the application may have used the key."""
     erp, branch = pair
-    edit_all_but_the_name_unseen(site, erp, branch, ids="shared", loss="fail_over", is_answered=is_answered)
+    edit_all_but_the_name_unseen(site, erp, branch, ids="shared", loss="fail_over", is_answered=False)
     assert (len(rows(erp)), len(rows(branch))) == (1, 2)
     site.answer(side)
     site.until(lambda: rows(erp) == rows(branch) == [*kept, (2, "Desk", 90, "oak")] and not site.status())

@@ -31,21 +31,17 @@ def after_the_hubs_commit(site, database, accident):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("side", "expected"), [("erp", [LAMP]), ("hub", [LAMP, DESK])])
-@pytest.mark.parametrize("gap", ["a failover", "a lost answer and log"])
-def test_a_new_row_that_is_deleted_within_a_gap_returns_only_if_a_person_says_so(site, pair, gap, side, expected):
+def test_a_missing_row_whose_insert_has_had_no_answer_returns_only_if_a_person_says_so(site, pair, side, expected):
     erp, branch = pair
 
     def accident():
         execute(erp, "DELETE FROM items WHERE id = '2'")
-        if gap == "a failover":
-            erp.fail_over()
-        else:
-            erp.lose_log()
-            raise Unavailable("The connection was lost.")
+        erp.lose_log()
+        raise Unavailable("The connection was lost.")
 
     after_the_hubs_commit(site, erp, accident)
     execute(branch, f"INSERT INTO items VALUES {DESK}")
-    assert "Either somebody has deleted them, or the writes were lost" in site.question()["why"]
+    assert site.question()["held"] == {"items": 1}
     site.wait(35)
     assert (rows(erp), rows(branch)) == ([LAMP], [LAMP, DESK])
     site.answer(side)
@@ -53,7 +49,7 @@ def test_a_new_row_that_is_deleted_within_a_gap_returns_only_if_a_person_says_so
 
 
 @pytest.mark.long
-def test_an_older_row_that_is_deleted_within_a_failovers_gap_needs_no_answer(site, pair):
+def test_rows_that_are_deleted_before_a_failover_need_no_answer_if_it_has_lost_no_delivery(site, pair):
     erp, branch = pair
 
     def accident():
@@ -64,8 +60,7 @@ def test_an_older_row_that_is_deleted_within_a_failovers_gap_needs_no_answer(sit
     site.wait(3)
     after_the_hubs_commit(site, erp, accident)
     execute(branch, f"INSERT INTO items VALUES {DESK}")
-    site.answer("hub")
-    site.until(lambda: rows(erp) == rows(branch) == [LAMP, DESK])
+    site.until(lambda: erp.missed and rows(erp) == rows(branch) == [LAMP] and not site.status())
 
 
 @pytest.mark.long

@@ -40,6 +40,8 @@ def test_an_edit_of_a_row_that_the_hub_has_just_created_is_kept(site, pair, is_a
     erp, branch = pair
     lose_the_echo(site, branch, [(branch, "UPDATE items SET price = 80 WHERE id = '2'")], is_answered=is_answered)
     execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 90)")
+    if not is_answered:
+        site.answer("branch")
     site.until(lambda: rows(erp) == rows(branch) == [LAMP, ("2", "Desk", 80)] and not site.status())
 
 
@@ -97,6 +99,7 @@ def test_an_edit_of_a_row_that_the_hub_has_just_moved_is_no_dead_letter(site, pa
     execute(branch, f"UPDATE items SET price = 12, name = '{name}'")
     site.wait(0.5)
     site.network.before_call = lambda call: None
+    site.answer("branch")
     site.until(lambda: rows(erp) == rows(branch) == [("2", name, 12)] and not site.status())
 
 
@@ -132,7 +135,8 @@ def test_a_missed_edit_of_a_row_whose_move_was_not_answered_is_kept(site, pair):
     execute(erp, "UPDATE items SET id = '2'")
     site.until(lambda: branch.missed)
     execute(erp, "UPDATE items SET id = '3'")
-    site.until(lambda: rows(erp) == rows(branch) == [("3", "Lamp", 12)] and not site.status())
+    site.answer("branch")
+    site.until(lambda: rows(erp) == rows(branch) == [("2", "Lamp", 12)] and not site.status())
 
 
 @pytest.mark.long
@@ -158,6 +162,8 @@ def test_a_row_that_was_deleted_under_its_old_key_is_not_missed_for_the_next_rec
     site.wait(1)
     site.network.after_call = lose_the_deletion
     branch.come_up()
+    if not is_answered:
+        site.answer("erp")
     site.until(lambda: rows(erp) == rows(branch) == [desk, kept] and not site.status())
 
 
@@ -211,7 +217,7 @@ def test_a_write_that_a_restore_has_lost_before_its_echo_is_repeated(site, pair,
 
 def test_a_row_that_a_restore_has_lost_before_its_echo_is_not_deleted_elsewhere(site, pair):
     lose_only_the_hubs_write(site, *pair, "INSERT INTO items VALUES ('2', 'Desk', 20)")
-    assert len(rows(pair[1])) == 2 and [each["kind"] for each in site.conflicts()] == ["deletions"]
+    assert len(rows(pair[1])) == 2 and [each["kind"] for each in site.conflicts()] == ["held"]
 
 
 def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site, monkeypatch):

@@ -83,7 +83,7 @@ def test_an_increment_whose_echo_is_lost_is_in_doubt_only_without_an_answer(site
     site.network.after_call = lose
     sell(erp, 1)
     if not is_answered:
-        assert totals(site) == {"erp": 99, "branch": 89, "sum": 88}
+        assert totals(site) == {"erp": 99, "branch": 89, "hub": 99, "merge": 88}
         site.answer("branch")
     until_quantity(site, pair, 89)
 

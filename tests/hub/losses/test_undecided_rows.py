@@ -155,13 +155,9 @@ def test_a_return_to_an_echoed_value_is_an_edit_although_the_gap_is_noticed_late
     assert rows(erp)[0] == rows(branch)[0] == ("1", name, 10)
 
 
-@pytest.mark.parametrize(
-    ("sends_commit", "is_log_whole", "rows_and_conflicts"),
-    [(True, True, (3, 0)), (True, False, (2, 1)), (False, False, (3, 0))],
-    ids=["migration", "lost writes", "no commit"],
-)
-def test_an_unanswered_insert_is_in_doubt_only_if_the_log_may_lack_it(
-    site, pair, sends_commit, is_log_whole, rows_and_conflicts
+@pytest.mark.parametrize(("sends_commit", "is_log_whole"), [(True, True), (True, False), (False, False)])
+def test_an_unanswered_insert_is_repeated_after_a_gap_if_the_database_lacks_its_number(
+    site, pair, sends_commit, is_log_whole
 ):
     erp, branch = pair
 
@@ -177,10 +173,13 @@ def test_an_unanswered_insert_is_in_doubt_only_if_the_log_may_lack_it(
         site.wait(2)
     assert not branch.is_up
     note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
-    note_gap(site.store, "branch.items.items", "lost", "It has changed.", is_log_whole=is_log_whole)
+    if is_log_whole:
+        note_gap(site.store, "branch.items.items", "lost", "It has changed.", is_log_whole=True)
+    else:
+        branch.lose_log()
     branch.come_up()
     site.wait(60)
-    assert (len(rows(branch)), len(site.conflicts())) == rows_and_conflicts
+    assert (len(rows(branch)), len(site.conflicts())) == (3, 0)
 
 
 def test_a_cache_that_is_emptied_after_an_agreeing_pass_is_refilled(site):

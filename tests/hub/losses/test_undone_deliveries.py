@@ -4,9 +4,10 @@ import pytest
 
 from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
 from crdtsync.hub import Unavailable
+from crdtsync.hub.connectors.sqlite.delivery_numbers import SQLiteNumbers
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from tests.hub.losses.site import execute, rows
-from tests.hub.losses.test_recovery import ENTITIES, FLOWS, pair, rename, sell, totals, until_quantity
+from tests.hub.losses.test_recovery import ENTITIES, FLOWS, pair, rename, sell, until_quantity
 from tests.lengths import first_few
 
 __all__ = ["pair"]
@@ -49,6 +50,8 @@ def test_a_return_just_before_an_increment_is_not_taken_for_rounding(site, pair,
     else:
         branch.lose_log()
     site.start(FLOWS, entities=ENTITIES)
+    if is_failover:
+        site.answer("hub")
     until_quantity(site, pair, 99 if is_failover else 100)
 
 
@@ -59,6 +62,7 @@ def test_an_increment_that_a_failover_has_lost_is_not_taken_back(site, pair):
     branch.fail_over(lost=1)
     sell(erp, -1)
     site.start(FLOWS, entities=ENTITIES)
+    site.answer("merge")
     until_quantity(site, pair, 100)
 
 
@@ -89,19 +93,27 @@ def test_an_edit_follows_the_answered_deliveries_of_a_new_row(site, pair, pause,
     assert [rows(each)[-1][1] for each in pair] == [name, name]
 
 
-@pytest.mark.parametrize("side", first_few(["branch", "erp"]))
 @pytest.mark.parametrize("row", first_few([("1", "Lamp", 100), ("1", "Rug", 7)]))
-def test_a_row_that_is_inserted_after_an_answered_deletion_is_asked_about(site, pair, row, side):
+def test_a_row_that_is_inserted_after_an_answered_deletion_is_a_new_one(site, pair, row):
     erp, branch = pair
     deliver_without_echo(site, pair, "DELETE FROM items WHERE id = '1'")
     execute(branch, f"INSERT INTO items VALUES {row}")
     branch.lose_log()
     site.start(FLOWS, entities=ENTITIES)
-    assert (row in rows(erp), row in rows(branch)) == (False, True)
-    site.answer(side)
-    site.wait(10)
-    assert rows(erp) == rows(branch) == [row] * (side == "branch") + [("2", "Desk", 100)]
-    assert not site.status()
+    site.until(lambda: rows(erp) == rows(branch) == [row, ("2", "Desk", 100)] and not site.status())
+
+
+def test_a_deleted_row_does_not_return_from_a_database_without_delivery_numbers(site, pair, monkeypatch):
+    monkeypatch.setattr(DatabaseConnector, "postpones_mark", lambda *_, **__: True)
+    monkeypatch.setattr(SQLiteNumbers, "read", lambda *_: None)
+    erp, branch = pair
+    backup = branch.back_up()
+    deliver_without_echo(site, pair, "DELETE FROM items WHERE id = '1'")
+    branch.restore(backup)
+    branch.lose_log()
+    site.start(FLOWS, entities=ENTITIES)
+    assert "cannot tell whether it still has them all" in site.question()["reason"]
+    assert rows(erp) == [("2", "Desk", 100)]
 
 
 @pytest.mark.long
@@ -110,6 +122,7 @@ def test_a_delivery_that_a_failover_has_lost_is_no_edit(site, pair):
     deliver_without_echo(site, pair, "UPDATE items SET name = 'Torch', quantity = 99 WHERE id = '1'")
     branch.fail_over(lost=1)
     site.start(FLOWS, entities=ENTITIES)
+    site.answer("merge")
     until_quantity(site, pair, 99)
     assert rows(erp)[0][1] == rows(branch)[0][1] == "Torch"
 
@@ -121,14 +134,16 @@ def test_a_return_that_may_have_cancelled_an_unanswered_increment_is_asked_about
         if call.server is branch and call.commits and rows(branch)[0][2] == 99:
             site.network.after_call = lambda call: None
             sell(branch, -1)
-            execute(erp, "UPDATE items SET quantity = 50 WHERE id = '2'")  # which was never sent, so it is certain
+            execute(erp, "UPDATE items SET quantity = 50 WHERE id = '2'")
             branch.lose_log()
             raise Unavailable("The connection was lost.")
 
     site.network.after_call = lose
     sell(erp, 1)
-    assert totals(site) == {"erp": 99, "branch": 100, "sum": 99}
-    site.answer("branch")
+    assert site.question()["held"] == {"items": 2}
+    site.answer_row("items:1", "branch")
+    site.wait(2)
+    site.answer("merge")
     until_quantity(site, pair, 100)
     assert rows(branch)[1][2] == 50
 
@@ -170,6 +185,9 @@ def test_a_restore_that_looks_like_a_lost_log_reverts_nothing(site, pair, statem
     branch.log_delay = 0
     if not is_running:
         site.start(FLOWS, entities=ENTITIES)
-    site.wait(30)
+    site.question()
+    assert rows(erp) == expected
+    site.answer("merge")
+    site.wait(10)
     assert rows(erp) == rows(branch) == expected
     assert not site.status()

@@ -123,7 +123,7 @@ class EditFinder:
     def find(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
         if (sighting := self.prepare(work, record, snapshot, arrival)) is None:
             return False
-        self.take_first_values(sighting, sighting.snapshot)
+        self.take_first_values(sighting)
         self.take_echo(sighting)
         self.compare(sighting)
         return self.finish(sighting)
@@ -168,8 +168,8 @@ class EditFinder:
 
     # -- step 2
 
-    def take_first_values(self, sighting: Sighting, values: Snapshot) -> None:
-        """Give the link what the system must have had at the start.  The counters' openings are taken from `values`."""
+    def take_first_values(self, sighting: Sighting) -> None:
+        """Give the link what the system must have had at the start."""
         work, record, link, arrival = sighting.work, sighting.record, sighting.link, sighting.arrival
         is_filling = self._flow.name in arrival.origin.filling and (link.exists or record.merged.deleted_at > NEVER)
         if arrival.origin.baseline or is_filling:
@@ -179,7 +179,7 @@ class EditFinder:
                 reused_keys.note_free_key(work, self._route, record, arrival)
             self.openings.assume_totals(record, link, sighting.snapshot)
             self._assume_forms(work, record, link, sighting.snapshot)
-        self.openings.take(work, record, link, values, arrival)
+        self.openings.take(work, record, link, sighting.snapshot, arrival)
 
     def _assume_forms(self, work: Work, record: Record, link: Link, snapshot: Snapshot) -> None:
         """A database's first value may be the record's in another type, as a time is text in SQLite."""

@@ -1,7 +1,7 @@
-"""Finds out whether a database that has lost its log has also lost deliveries that it had answered.
+"""Finds out whether a database that has lost its log, or has failed over, still has the deliveries that it answered.
 
-A connector cannot see a restore that has removed only changes which its stream had not read.  After a mere loss of the
-log, `recovery/rows.py` would take the absence of those deliveries for edits, and revert the other databases.
+A connector cannot see a restore that has removed only changes which its stream had not read.  The absence of those
+deliveries would pass for edits, and revert the other databases.  So the two-way tables count as restored.
 """
 
 from __future__ import annotations
@@ -10,33 +10,43 @@ from dataclasses import replace
 
 from crdtsync.hub.connector import Gap, Page
 from crdtsync.hub.rules.identity import known
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.logs.delivery_numbers import GONE_BACK, StoredNumbers, has_gone_back
 from crdtsync.hub.store.state import State
 
+UNNUMBERED = "{system} stores no numbers of the hub's deliveries, so the hub cannot tell whether it still has them all."
 
-def with_lost_deliveries(page: Page, store: State, system: str, worker: Worker) -> Page:
-    """Return the page with a failover in place of its lost log, if a number has gone back.  Raises Unavailable."""
-    if not (any(map(_is_lost_log, page.gaps)) and _lacks_delivery(store, system, worker)):
+
+def with_lost_deliveries(page: Page, config: HubConfig, store: State, system: str, worker: Worker) -> Page:
+    """Return the page with the further gaps of a database that may lack deliveries.  Raises Unavailable."""
+    kinds = {gap.kind for gap in page.gaps if not (gap.resource or gap.is_replaced or gap.is_log_whole)}
+    if kinds.isdisjoint(("lost", "failover")) or not any(map(config.two_way, config.flows_of(system))):
         return page
-    finding = GONE_BACK.format(system=system)
-    gaps = [Gap(f"{gap.reason} {finding}", "failover") if _is_lost_log(gap) else gap for gap in page.gaps]
-    return replace(page, gaps=gaps)
+    if worker.connector.can("delivery_numbers"):
+        doubt = _doubt_about_numbers(store, system, worker)
+    else:  # such a connector has to tell a failover from a lost log itself
+        doubt = UNNUMBERED if "failover" in kinds else ""
+    further = gaps_of_lost_deliveries(config, system, doubt.format(system=system)) if doubt else []
+    return replace(page, gaps=[*page.gaps, *further])
 
 
-def _is_lost_log(gap: Gap) -> bool:
-    return gap.kind == "lost" and not (gap.resource or gap.is_replaced or gap.is_log_whole)
+def gaps_of_lost_deliveries(config: HubConfig, system: str, reason: str) -> list[Gap]:
+    """The tables that the hub only reads have all that it has read, so they have merely lost their log."""
+    tables = {flow.resource for flow in config.flows_of(system) if flow.inbound and config.two_way(flow)}
+    return [Gap(reason, "failover"), *(Gap(reason, "restored", table) for table in sorted(tables))]
 
 
-def _lacks_delivery(store: State, system: str, worker: Worker) -> bool:
+def _doubt_about_numbers(store: State, system: str, worker: Worker) -> str:
     """Compare the numbers in an order that is safe while other threads deliver and fence.
 
     The hub's numbers are read first, so a delivery can only put the database ahead.  The mismatch is read last, since
     a fence notes it before it raises the database's numbers.
     """
-    stored, identity = StoredNumbers(store, system), known.load(store, system)
-    if identity is None or not (committed := stored.committed(identity.hub)):
-        return False
-    connector = worker.connector
-    found = connector.delivery_numbers().read(identity.hub) if connector.can("delivery_numbers") else None
-    return (found is not None and has_gone_back(found, committed)) or stored.mismatch == "gone back"
+    if (identity := known.load(store, system)) is None:
+        return ""
+    stored = StoredNumbers(store, system)
+    committed = stored.committed(identity.hub)
+    if (found := worker.connector.delivery_numbers().read(identity.hub)) is None:
+        return UNNUMBERED
+    return GONE_BACK if has_gone_back(found, committed) or stored.mismatch == "gone back" else ""

@@ -278,7 +278,7 @@ class PageReader:
 
     def _own_part(self, page: Page, read_until: float | None, worker: Worker) -> Page:
         own = page if self._dispatcher is None else self._dispatcher.dispatch(page, read_until, worker)
-        return with_lost_deliveries(own, self._store, self._system, worker)
+        return with_lost_deliveries(own, self._pipeline.config, self._store, self._system, worker)
 
     def _with_hidden_changes(self, page: Page) -> Page:
         if self._transactions is not None and (gaps := self._transactions.hidden_changes(page)):

@@ -20,13 +20,14 @@ from functools import partial
 from typing import NamedTuple
 
 from crdtsync.hub.config.checks import connector_can
-from crdtsync.hub.connector import Connector, Gap
+from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Fenced, Sender
 from crdtsync.hub.recovery import restored_hub
 from crdtsync.hub.rules.identity import known
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
+from crdtsync.hub.stages.inbound.lost_deliveries import gaps_of_lost_deliveries
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.numbered_moves import NumberedMoves
 from crdtsync.hub.store.logs.delivery_numbers import GONE_BACK, PER_TERM, StoredNumbers
@@ -147,9 +148,8 @@ class Numbers:
             self._note_outcome(flow, is_known=True)
 
     def _note_outcome(self, flow: Flow, *, is_known: bool) -> None:
-        """If the log is lost now, only this says whether a counter can hold an increment that no link knows of."""
-        if self._pipeline.layouts[flow.entity].counters:
-            self._stored.note_sending(flow.name, lacks_results=not is_known)
+        """If the log is lost now, only this says whether the database can have writes that no link knows of."""
+        self._stored.note_sending(flow.name, lacks_results=not is_known)
 
     def has_sent_no_commit(self, flow: Flow) -> bool:
         """Return whether the system cannot have the flow's unconfirmed writes.  Call it before `note_unanswered`."""
@@ -271,7 +271,8 @@ class Numbers:
         if (mismatch := self._stored.mismatch) == "unknown":
             restored_hub.note_restore(self._pipeline, self._system, worker.context.witnesses.state_time)
         elif mismatch:
-            gap = Gap(GONE_BACK.format(system=self._system), "failover")
-            self._source.gaps.note(gap, is_backfilled=False, read_until=self._pipeline.clock.time())
+            reason = GONE_BACK.format(system=self._system)
+            for gap in gaps_of_lost_deliveries(self._pipeline.config, self._system, reason):
+                self._source.gaps.note(gap, is_backfilled=False, read_until=self._pipeline.clock.time())
         self._stored.forget()
         self._mismatch_at = None

@@ -6,7 +6,6 @@ from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.store.links import observation, pending_writes
 from crdtsync.hub.store.links.edit import AS_IT_IS, EXISTS, Snapshot, Time, Version, fields_of
 from crdtsync.hub.store.links.link import Finding, Link, Written
-from crdtsync.hub.store.links.marks import Basis, Mark
 
 
 def note_finding(
@@ -25,6 +24,8 @@ def note_finding(
 def take_row(link: Link, snapshot: Snapshot, version: Version) -> None:
     """Take what the system has as no edit.  No echo is awaited any more."""
     row = link.known | link.pending | snapshot if snapshot[EXISTS] else {EXISTS: False}
+    for name in link.pending.keys() & link.written.keys():  # only an echo shows that a counter's answer was rounded
+        link.written[name].stored = link.pending[name]
     link.version = version
     observation.rewind(link, AS_IT_IS, row)
     is_same_row = row[EXISTS] and not link.was_deleted_by_hub
@@ -53,24 +54,7 @@ def note_absence(link: Link, time: Time) -> None:
     link.doubted[EXISTS] = time
 
 
-def assume_creation(link: Link, values: Snapshot) -> None:
-    """Take it that the hub's unanswered creation of the row was applied, with these values."""
-    link.pending = {**values, EXISTS: True}
-    link.synced = 0  # which tells it from a creation that was answered
-
-
 def take_hidden_creation(link: Link) -> None:
     """Take it that the hub's insert has arrived, because the row's deletion has.  No echo is awaited any more."""
     pending_writes.take_echo(link, EXISTS, True)
     link.pending = {}
-
-
-def doubt_deleted_row(link: Link) -> None:
-    """Note that the row whose deletion is the link's last edit may have been the hub's copy of another system's."""
-    link.marks[EXISTS] = Mark(Basis.FOUND, link.edits[EXISTS].after)
-
-
-def doubt_created_value(link: Link, name: str) -> None:
-    """Forget the value of a field, since it is unknown which of the record's values the hub's insert had."""
-    del link.known[name]
-    link.written[name].seen = link.created_at

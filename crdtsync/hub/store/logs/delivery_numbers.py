@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Literal
 
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber
@@ -59,16 +59,12 @@ class StoredNumbers:
     def has_unheard(self, value: bool) -> None:
         self._rows.put(self._unheard, value)
 
-    def lacks_results(self, flow: str) -> bool:
-        """Return whether the last delivery of a flow with counters may have been applied without a stored result."""
-        return self.unanswered_at(flow) > 0
-
-    def unanswered_at(self, flow: str) -> float:
-        """Return the time at which such a delivery was sent, or 0."""
-        return float(self._rows.get(self._sending + flow, 0))
+    def lacks_results(self, flows: Iterable[str]) -> bool:
+        """Return whether the last delivery of any of these flows may have been applied without a stored result."""
+        return any(self._rows.get(self._sending + flow) for flow in flows)
 
     def note_sending(self, flow: str, *, lacks_results: bool) -> None:
-        self._rows.put(self._sending + flow, self._store.clock.time() if lacks_results else 0)
+        self._rows.put(self._sending + flow, lacks_results)
 
     @property
     def has_noted_mismatch(self) -> bool:

@@ -29,7 +29,6 @@ from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.violation import Violation
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import letters, status, verify, views
-from crdtsync.hub.recovery.undated import UNDELETED
 from crdtsync.hub.rules.ids.first_pairs import WENT_BACK
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from crdtsync.hub.store.state import State
@@ -182,8 +181,6 @@ class Tables(Scenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """The operator knows what has really happened."""
-        if conflict["reason"] == UNDELETED:  # no application here uses a key that another database has given
-            return {"side": next(side["system"] for side in conflict["sides"] if not side["value"])}
         if conflict["kind"] == "creation":
             return None
         if not conflict["flow"]:
