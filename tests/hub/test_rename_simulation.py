@@ -78,7 +78,7 @@ class Table:
         """As the hub's source of the system."""
         return self.read == len(self.log)
 
-    def require_no_unread_restart(self, flow):
+    def require_no_new_gap(self, flow):
         """As the hub's source of a system that never restarts."""
 
     def contents(self, coloured=()):

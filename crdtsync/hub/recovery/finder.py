@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.record import Record
@@ -17,10 +15,10 @@ from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 
 
 class RecoveringFinder:
-    """Finds the edits of one flow.  `readers` are all routes that read its entity."""
+    """Finds the edits of one flow."""
 
-    def __init__(self, route: Route, readers: Sequence[Route], ordinary: EditFinder) -> None:
-        self._route, self._readers, self._ordinary = route, readers, ordinary
+    def __init__(self, route: Route, ordinary: EditFinder) -> None:
+        self._route, self._ordinary = route, ordinary
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
         if (gap := open_gap(work.state, self._route.flow.name)) is None:
@@ -42,7 +40,7 @@ class RecoveringFinder:
         _note_doubts(sighting, gap)
         row = None
         if ordinary.has_rivals(record):
-            row = Recovery(work, self._route, ordinary.writer, self._readers, record, arrival, gap)
+            row = Recovery(work, self._route, ordinary.writer, record, arrival, gap)
             sighting.snapshot = row.prepare(sighting.snapshot)
             ordinary.defaults.assume_in_returned_columns(work, record, sighting.link, sighting.snapshot)
         ordinary.take_first_values(sighting)

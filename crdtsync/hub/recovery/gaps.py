@@ -112,8 +112,7 @@ class Gaps:
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)
         # Other gaps, as after a migration or a cascade, can have begun long before they are reported.
-        is_of_log_or_new_table = gap.is_replaced or not gap.resource
-        is_noticed_at_once = gap.kind == "lost" and is_of_log_or_new_table
+        is_noticed_at_once = gap.kind == "lost" and (gap.is_replaced or not gap.resource)
         for flow in self._flows_of(gap.resource):
             if not flow.outbound and gap.kind in ("restored", "failover"):
                 self._store.rows.put(state.WENT_BACK + flow.name, self._clock.time())
@@ -129,7 +128,6 @@ class Gaps:
                     is_log_whole=gap.is_log_whole,
                     is_only_of_table=bool(gap.resource),
                     whole_until=whole_until if is_noticed_at_once else 0,
-                    watched_until=max(whole_until, self._started) if is_of_log_or_new_table else 0,
                 )
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)

@@ -14,12 +14,14 @@ from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.merged import HELD, Merged
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, gaps
 from crdtsync.hub.store.links.edit import Snapshot
 from crdtsync.hub.store.links.link import Finding, Link
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle.conditions import GAP, Reason
 
 KIND: Final = HELD  # of the question about all held rows, and of the conflict of each
 ID_PREFIX = f"{KIND}-"  # of the latter
@@ -66,6 +68,14 @@ def among(store: State, entity: str, keys: list[str]) -> set[str]:
         return set()
     rows = store.rows.packed(ROWS, [id_of(entity, key) for key in keys])
     return {key for key, row in zip(keys, rows, strict=True) if row is not None}
+
+
+def reason_to_plan_again(store: State, route: Route, keys: list[str]) -> Reason | None:
+    """Return None unless a record has become held since its two-way write was planned."""
+    if not (route.two_way and store.rows.get(UNDECIDED + route.flow.entity)):
+        return None
+    rows = store.rows.packed(state.merged_prefix(route.flow.entity), keys)
+    return GAP.about(route.flow.name) if any(row and read_merged(row).is_held for row in rows) else None
 
 
 def is_listed(work: Work, entity: str, key: str) -> bool:

@@ -44,7 +44,6 @@ class OpenGap(Struct):
     lost_at: float = 0  # when the hub last heard that the log has lost changes
     lacks_mark: bool = False  # the system has come back without any mark, so its backup may precede the first start
     whole_until: float = 0  # the log had shown every change from before this time, if that is known
-    watched_until: float = 0  # when the hub last saw the log whole, or else started.  0 if rows were changed in place
     is_older_dump: bool = False  # `rollbacks.py` suspects that the load has been one
     offer: Allowance | None = None  # then what an answer with `always` allows
     former_keys: dict[str, str] = {}  # by the key of a new row that waits for an answer, that of a missing one like it
@@ -95,7 +94,6 @@ def note_gap(
     lacks_mark: bool = False,
     state_time: float = 0,
     whole_until: float = 0,
-    watched_until: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
     earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), lacks_base=False, is_log_whole=True)
@@ -113,7 +111,6 @@ def note_gap(
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
     gap.state_time = earlier.state_time or state_time
     gap.whole_until = min(earlier.whole_until, whole_until) if earlier.kinds else whole_until
-    gap.watched_until = min(earlier.watched_until, watched_until) if earlier.kinds else watched_until
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 

@@ -32,7 +32,7 @@ class RecoveringReader:
     def __init__(self, reader: RecordReader, routes: Mapping[str, Route]) -> None:
         self._reader, self._route, self._flow = reader, reader.route, reader.route.flow
         self._readers = [one for one in routes.values() if one.flow.inbound and one.flow.entity == self._flow.entity]
-        self._finder = RecoveringFinder(self._route, self._readers, reader.finder)
+        self._finder = RecoveringFinder(self._route, reader.finder)
 
     def take(self, work: Work, reading: Reading) -> Finding:
         arrival, gap = reading.arrival, open_gap(work.state, self._flow.name)

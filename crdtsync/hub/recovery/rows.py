@@ -26,7 +26,6 @@ from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
     NEVER,
-    TICK,
     UNKNOWN,
     Snapshot,
     Version,
@@ -63,17 +62,10 @@ class Recovery:
     """Takes one event of one row during a gap.  Make it and call `prepare` before the link observes the event."""
 
     def __init__(
-        self,
-        work: Work,
-        route: Route,
-        writer: Route | None,
-        readers: Sequence[Route],
-        record: Record,
-        arrival: Arrival,
-        gap: OpenGap,
+        self, work: Work, route: Route, writer: Route | None, record: Record, arrival: Arrival, gap: OpenGap
     ) -> None:
-        """`writer` is the route that writes the same table, and `readers` are all routes that read its entity."""
-        self._work, self._route, self._writer, self._readers, self._record = work, route, writer, readers, record
+        """`writer` is the route that writes the same table."""
+        self._work, self._route, self._writer, self._record = work, route, writer, record
         self._arrival, self._event, self._gap = arrival, arrival.event, gap
         link = self._link = work.link(record, route.link_prefix)
         self._is_compared = is_compared(work.state, route.flow.name, route.fingerprint, gap)
@@ -207,10 +199,9 @@ class Recovery:
         link = self._link
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
             edit = link.edits[name]
-            if name == EXISTS and not edit.value:
-                corrections.mark(link, name, Basis.FOUND)
-            elif name == EXISTS:
-                self._mark_creation()
+            if name == EXISTS:
+                if not edit.value or (is_dated(edit.time) and not (self._event.own or self._event.previous)):
+                    corrections.mark(link, name, Basis.FOUND)
             elif self._policy(name) == "ledger":
                 time = None if edit.value is None else max(edit.time, self._arrival.time)
                 corrections.mark(link, name, Basis.FOUND, time)
@@ -239,30 +230,3 @@ class Recovery:
         """Return when the last pass before the gap ended."""
         report = verifications.load_report(self._work.state, self._route.flow.name, self._route.fingerprint)
         return report.finished if report and report.finished and report.finished < self._gap.since else NEVER
-
-    def _last_read_at(self) -> float:
-        """Return a time at which the table lacked a row that the comparison has found inserted, or else 0."""
-        report = verifications.load_report(self._work.state, self._route.flow.name, self._route.fingerprint)
-        return (report.finished or report.since) if report and self._event.type == "insert" else 0
-
-    def _deletion_read_at(self) -> float:
-        """Return when the hub heard of the record's last deletion."""
-        deleted_at = self._record.merged.deleted_at
-        links = (self._work.link(self._record, each.link_prefix) for each in self._readers)
-        return min((each.synced for each in links if time_of(each.edits.get(EXISTS)) == deleted_at), default=deleted_at)
-
-    def _mark_creation(self) -> None:
-        """Give a hidden insert the earliest time that it can have, so that it undoes no deletion from during the gap.
-
-        It follows a deletion that the hub had read before, even if this system has never had the deleted row.
-        """
-        link, edit, gap = self._link, self._link.edits[EXISTS], self._gap
-        if self._event.own or self._event.previous:
-            return
-        if edit.old is False and self._event.type == "update":
-            corrections.date_edit(link, EXISTS, min(edit.time, edit.after + TICK))
-        elif since := gap.state_time or self._last_read_at():
-            is_key_free = self._deletion_read_at() < gap.watched_until
-            after = max(edit.after, self._record.merged.deleted_at if is_key_free else NEVER)
-            earliest = after + TICK if after > NEVER else NEVER
-            corrections.date_edit(link, EXISTS, max(min(edit.time, since), earliest))

@@ -70,13 +70,23 @@ class UndatedEdits:
 
     def asks_about_row(self, record: Record, candidates: list[Candidate]) -> bool:
         """Open or update the question whether a record exists, if it needs one.  Returns whether it does."""
-        if sides := self._reinserted(record, candidates):
+        if sides := self._undated_insert(record, candidates):
+            self._ask(record, EXISTS, Field(), sides, REINSERTED)
+        elif sides := self._reinserted(record, candidates):
             if not record.merged.exists:  # the deletion must not void the values of the row that may stay
                 record.merged.deleted_at = min(record.merged.deleted_at, self._last_received(record, sides[-1]))
             self._ask(record, EXISTS, Field(), sides, REINSERTED)
         elif not is_about_edits(self._conflicts.open_row(record, EXISTS)):
             self._conflicts.close(record, EXISTS, "lapsed", None, reason="A later edit settled it.")
         return bool(sides)
+
+    def _undated_insert(self, record: Record, candidates: list[Candidate]) -> list[Candidate]:
+        """Return the sides if a new row was found, and may be older than a deletion that its system has not seen."""
+        last = candidates[-1]
+        if not last.value or self._basis(record, EXISTS, last) is not Basis.FOUND:
+            return []
+        deletions = [one for one in candidates if not one.value and one.time > last.after]
+        return [deletions[-1], last] if deletions else []
 
     def _reinserted(self, record: Record, candidates: list[Candidate]) -> list[Candidate]:
         """Return the sides if a row was found missing, and another system may have inserted its own again since."""

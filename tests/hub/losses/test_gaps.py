@@ -160,3 +160,23 @@ def test_a_restored_hub_names_the_rows_of_a_target_whose_records_it_has_forgotte
     site.cluster.restore("a", backup)
     site.start(flows)
     assert "that no source has, such as 2. Delete them" in site.question()["reason"]
+
+
+@pytest.mark.parametrize(("side", "expected"), [("erp", [LAMP, ("2", "Rug", 7)]), ("branch", [LAMP])])
+def test_a_new_row_in_a_lost_log_does_not_go_with_the_deletion_of_another_that_had_its_key(site, pair, side, expected):
+    erp, branch = pair
+    site.start(flow("erp") + flow("branch"), entities='[entities.items]\nkey_clash = "merge"\n')
+    erp.go_down()
+    site.wait(2)
+    execute(branch, f"INSERT INTO items VALUES {DESK}")
+    site.wait(2)
+    execute(branch, "DELETE FROM items WHERE id = '2'")
+    site.wait(2)
+    execute(erp, "INSERT INTO items VALUES ('2', 'Rug', 7)")
+    erp.lose_log()
+    erp.come_up()
+    site.question()
+    site.wait(10)
+    assert (rows(erp), rows(branch)) == ([LAMP, ("2", "Rug", 7)], [LAMP])
+    site.answer(side)
+    site.until(lambda: rows(erp) == rows(branch) == expected and not site.status())

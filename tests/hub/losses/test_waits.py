@@ -97,7 +97,7 @@ def test_a_check_within_a_write_shows_as_a_wait_and_not_as_a_failure(site, monke
     erp, branch = site.database("erp"), site.database("branch")
     site.start(flow("erp") + flow("branch"))
     with monkeypatch.context() as patch:
-        patch.setattr(Source, "require_no_unread_restart", hold)
+        patch.setattr(Source, "require_no_new_gap", hold)
         execute(erp, LAMP)
         site.until(lambda: (row_of(site, "branch", "out")["waiting_for"] or {"age": 0})["age"] > 15)
         row = row_of(site, "branch", "out")

@@ -25,7 +25,6 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
 
 RACE_SECONDS = 30.0  # for which another thread may go on with a write that it began before the gap was known
-CALL_SECONDS = 1.0  # likewise without threads, where a row may become held while its transaction is being written
 
 
 def broken_by_writes(config: HubConfig, store: State, route: Route, keys: Sequence[str]) -> Iterator[str]:
@@ -37,7 +36,7 @@ def broken_by_writes(config: HubConfig, store: State, route: Route, keys: Sequen
     for key, row in zip(keys, store.rows.packed(state.merged_prefix(route.flow.entity), keys), strict=True):
         is_held = row is not None and read_merged(row).is_held
         conflict = store.rows.get(held_rows.ROWS + held_rows.id_of(route.flow.entity, key)) if is_held else None
-        if conflict and store.clock.time() >= conflict["time"] + (RACE_SECONDS if has_threads else CALL_SECONDS):
+        if conflict and store.clock.time() >= conflict["time"] + RACE_SECONDS * has_threads:
             yield f"a held row gets no write, but {key} does"
 
 

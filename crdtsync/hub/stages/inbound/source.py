@@ -154,15 +154,18 @@ class Source:
         if self._may_have_unseen_gap(self._reader_of(flow), within=math.inf):
             self.await_log(flow)
 
-    def require_no_unread_restart(self, flow: Flow) -> None:
+    def require_no_new_gap(self, flow: Flow) -> None:
         """Call it for a two-way write once that has its connection, which may be newer than the last check.
 
-        Raises MustWait, since a connection from before the restart would have failed.
+        Raises MustWait if a gap has been noted since, or if the server has restarted and may have one.
         """
-        is_guarded = "stream" in self.workers and self._can_find_missed_edits(self._reader_of(flow))
-        if is_guarded and self.restarts.is_unread(self._pages.read_until):
+        if not self._can_find_missed_edits(reader := self._reader_of(flow)):
+            return
+        if "stream" in self.workers and self.restarts.is_unread(self._pages.read_until):
             self._await_stream(self._clock.time())
             raise conditions.MustWait(conditions.RESTART.about(flow.system))
+        if reason := self.gaps.reason_to_wait(reader):
+            raise conditions.MustWait(reason)
 
     def _can_find_missed_edits(self, reader: Route) -> bool:
         return reader.exact and reader.flow.name in self.verified

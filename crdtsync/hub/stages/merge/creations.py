@@ -208,8 +208,6 @@ class Creations:
         ignored = set() if _is_generated(work, rows) else _sums(rows) | self._stamps(work, record, rows)
         if earlier.edit.time <= INITIAL:  # an insert may have replaced an old row that the hub had yet to read
             ignored.update(shared_counters(earlier.route.flow))
-        if _may_be_copies(rows):
-            return False
         return _differ(rows, ignored) or bool(self._disputed_parent(work, record, rows, children))
 
     def _disputed_parent(self, work: Work, record: Record, rows: list[Creator], children: Collection[str] = ()) -> str:
@@ -340,13 +338,6 @@ def _is_newer_than_return(work: Work, found: Creator, logged: Creator) -> bool:
         return False
     holder = decisions.holder_of(work.state, found.route.flow)
     return holder.copy is None and 0 < holder.resumed_at < logged.edit.time
-
-
-def _may_be_copies(rows: list[Creator]) -> bool:
-    """Return whether a gap may hide that the hub has copied one of the rows.  Their fields are then compared."""
-    logged = [each.edit.time for each in rows if each.basis is not Basis.FOUND]
-    found = [max(mark.time for mark in each.link.marks.values()) for each in rows if each.basis is Basis.FOUND]
-    return len(logged) < 2 and all(inserted <= seen for inserted in logged for seen in found)
 
 
 def _must_agree(creator: Creator, name: str) -> bool:

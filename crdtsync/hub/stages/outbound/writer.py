@@ -15,6 +15,7 @@ from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.commit.checks import checker_for
@@ -100,7 +101,7 @@ class Writer:
             connector = self._worker.connector
             if not self._gate.passes_creations() or (self._may_have_json_null and not connector.has_json_null):
                 return False
-            self._require_readiness()
+            self._require_readiness([])  # a new record is not held
             try:
                 results = connector.write(self._flow, writes if self._takes_packed else list(writes))
             except ITEM_ERRORS:
@@ -136,12 +137,14 @@ class Writer:
             wait = error.retry_after if isinstance(error, Unavailable) else 0
             raise Unavailable(self._failures.scrub(explain(error), *items), retry_after=wait) from error
 
-    def _require_readiness(self) -> None:
+    def _require_readiness(self, keys: list[str]) -> None:
         """Raise if something that has come up since the turn began forbids the write."""
         if self._source is not None:
-            self._source.require_no_unread_restart(self._flow)
+            self._source.require_no_new_gap(self._flow)
         follows_migrations = self._flow.table_like or (self._source is not None and self._tracker.is_used)
         if follows_migrations and (reason := self._tracker.reason_to_wait(self._flow)):
+            raise MustWait(reason)
+        if reason := held_rows.reason_to_plan_again(self._worker.context.store, self._route, keys):
             raise MustWait(reason)
         require_current_term()  # the node may have stood still since it planned
 
@@ -177,9 +180,9 @@ class Writer:
             writes = list(map(_without_json_null, writes))
         if (screen := self._screen) is not None and self._keeps_versions:
             writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
-        self._require_readiness()
+        self._require_readiness(keys := [write.key for write in writes])
         if self._checker is not None:
-            self._checker.check_writes(self._worker.context.config, self._route, [write.key for write in writes])
+            self._checker.check_writes(self._worker.context.config, self._route, keys)
         self._note_withdrawals(writes)
         return writes
 
