@@ -7,6 +7,7 @@ merges anything itself: it is built from the row kinds whose joins `crdtsync.ker
 - Basic types: `gcounter`, `pncounter`, `gset`, `orset`, `flag`, `lwwregister`, `mvregister`, `map` (with `record`).
 - Extension types: `ranked`, `ledger`, `bounded` (with `escrow`), `decimalcounter`, `sortedset`.
 - System rows, hidden from users: `expiry` (with `notices`), `cursor`, `reservations`, `rights`, `uploads`.
+- Notes for a hub: `races`.
 - Shared rules: `removal`, `field_guard`, `features`.
 - Operations on a key of any type: `entries` has a condition for batches, and the increment of a register.
 """

@@ -7,7 +7,7 @@ may not be returned; all others are returned once, in order.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
@@ -206,6 +206,13 @@ class Bucket(TypedAccessors, BulkCalls):
         if ignored_by:
             return IgnoredBatch(self._local, self.name, sync, request_id, ignored_by)
         return BatchScope(self._local, self.name, sync, request_id)
+
+    def checked_batch(self, check: Callable[[], None], *, ignored_by: Iterable[Consumer] = ()) -> BatchScope:
+        """Like `batch`, but call `check` just before the commit, while nothing else can write.
+
+        It may read the bucket, which still lacks the batch. If it raises, nothing is written.
+        """
+        return IgnoredBatch(self._local, self.name, False, None, ignored_by, check)
 
     def write_encoded(self, registers: bytes, records: bytes, *, ignored_by: Iterable[Consumer] = ()) -> None:
         """Set registers and update maps in one batch, like `set_many` and `update_many(nested=False)`.

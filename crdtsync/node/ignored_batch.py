@@ -6,7 +6,7 @@ later, and a consumer that waits in another thread often reads the batch first.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING
@@ -54,12 +54,21 @@ class IgnoredBatch(BatchScope):
     """A batch in the bucket of the consumers that ignore it."""
 
     def __init__(
-        self, local: LocalReplica, bucket: str | None, sync: bool, request_id: str | None, consumers: Iterable[Consumer]
-    ) -> None:
-        """Raises ConsumerMisuse for a consumer of another node or bucket, and the errors of BatchScope."""
+        self, local: LocalReplica, bucket: str | None, sync: bool, request_id: str | None,
+        consumers: Iterable[Consumer], check: Callable[[], None] = lambda: None,
+    ) -> None:  # fmt: skip
+        """Raises ConsumerMisuse for a consumer of another node or bucket, and the errors of BatchScope.
+
+        `check` is as in `Bucket.checked_batch`.
+        """
         self._local, ignoring = local, Ignoring(local, bucket, consumers)
         super().__init__(local, ignoring.bucket, sync, request_id)
-        self._apply = partial(local.apply_batch, before_commit=ignoring.prepare)
+
+        def before_commit(txn: Txn) -> None:
+            check()
+            ignoring.prepare(txn)
+
+        self._apply = partial(local.apply_batch, before_commit=before_commit)
 
     def _enter(self) -> None:
         current = CURRENT.get()

@@ -59,6 +59,7 @@ INTERNAL = {
     "view",
     "uses_expiry",
     "timed_keys",
+    "checked_batch",
     "count_unread",
 }  # called by handles and other internal components
 

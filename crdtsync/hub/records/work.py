@@ -102,6 +102,7 @@ class EntityWork:
         self.maps: dict[str, dict[str, Any]] | None = (
             None if untouched or layout.own_link else {}
         )  # by key; see `load_maps`
+        self.read_maps: dict[str, dict[str, Any]] = {}  # by key, those that `map_of` has read
         self.assumed_maps: dict[str, dict[str, Any]] = {}  # by key, what the merge takes in place of a stored map
         self.shared_links = SharedLinks(store.rows, entity) if layout.links_ever > 1 else None
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
@@ -186,8 +187,8 @@ class EntityWork:
         """The record as clients see it now.  It is read only for a record that is about to be merged."""
         if key in self.assumed_maps:
             return self.assumed_maps[key]
-        values: dict[str, Any] = self.state.bucket.map(f"{self.entity}:{key}").value
-        return values
+        self.read_maps[key] = self.state.bucket.map(f"{self.entity}:{key}").value
+        return self.read_maps[key]
 
     def keys_to_merge(self) -> set[str]:
         return {key for key, record in self.expanded.items() if record.to_merge}.union(self.moved)

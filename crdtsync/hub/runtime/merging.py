@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -28,6 +28,7 @@ from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.stages.merge.races import RACES, races_of
 from crdtsync.hub.stages.merge.repeats import contested_counters
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
@@ -109,7 +110,7 @@ def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[No
     store, (name, _) = pipeline.state, consumer_names(entity)
     with store.node.consumer(name, f"{entity}:", bucket=store.name, records=True, batch_size=BATCH_SIZE) as consumer:
         follower = pipeline.committer.map_followers[entity] = MapFollower(consumer, entity, Signal())
-        consumer.listen(follower.news.set)
+        consumer.listen(follower.wake)
         was_busy, idle_seconds = False, idle_refresh_seconds(pipeline.config)
         try:
             while not worker.stopping:
@@ -163,6 +164,21 @@ def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
         for (key, change), merged in zip(changes.items(), load_published(store, entity, changes), strict=True)
         if merged.values != (change.value or {})
     }
+
+
+def _merge_races(pipeline: Pipeline) -> bool:
+    """Merge the records of the next notes, and delete those.  Returns whether there were any."""
+    with pipeline.lock:
+        if not (pipeline.merging and (races := list(islice(races_of(pipeline.state), BATCH_SIZE)))):
+            return False
+        with pipeline.work() as work:
+            for entity, _, key in (race.record.partition(":") for race in races):
+                if entity in pipeline.mergers:
+                    record = work.record(entity, key)
+                    record.cause.has_races = True
+                    record.touch(())
+            work.late |= dict.fromkeys(row for race in races for row in race.rows)
+    return True
 
 
 def _in_this_partition(pipeline: Pipeline, entity: str, written: WrittenAt) -> WrittenAt:
@@ -251,13 +267,16 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
         closing(queues.Reader(pipeline.state, queues.MERGE, arrived)) as reader,
         closing(Changes(pipeline.state, FOUND, arrived)) as found,
         closing(Changes(pipeline.state, REQUESTS, arrived)) as renames,
+        closing(Changes(pipeline.state, RACES, arrived)) as races,
     ):
+        has_races = True
         while not worker.stopping:
             is_followed = not worker.context.progress.unfollowed
             busy = is_followed and next(passes, None)  # False: a pass has to wait
             busy = compare_held_levels(pipeline) if busy is None else busy
             arrived.clear()
             found.take()
+            has_races = (bool(races.take()) or has_races) and _merge_races(pipeline)
             if renames.take() and not pipeline.follows_links:  # otherwise `LinkFollower` takes them
                 question.note_rename_requests()
             if is_followed and not busy and (is_asking := question.step()) is not None:
@@ -274,7 +293,7 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
                     passes = chain(passes, counters.catch_up(pipeline))
                 worker.succeeded()
                 yield 0
-            if busy or entries:
+            if busy or entries or has_races:
                 yield 0
             elif busy is False:
                 yield Wait(arrived, WAKE)

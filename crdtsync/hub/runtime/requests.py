@@ -19,6 +19,7 @@ from crdtsync.hub.runtime import counters, undoing
 from crdtsync.hub.runtime.key_answers import choose_key
 from crdtsync.hub.runtime.repeats import accept_always, choose_side, repeats_of
 from crdtsync.hub.runtime.upkeep import pieces
+from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
 from crdtsync.hub.stages.kept import erasure
@@ -87,6 +88,9 @@ def resolve(
         if row["kind"] == level_conflicts.KIND:
             _resolve_level(pipeline, work, row | {"value": value, "by": by, "reason": reason}, given_at)
             return
+        if row.get("link") == STORE:
+            _resolve_race(pipeline, work, row | {"value": value, "by": by, "reason": reason}, given_at)
+            return
         if row["kind"] == repeats.KIND and always:
             accept_always(pipeline, work, row, by, reason)
             return
@@ -150,6 +154,17 @@ def resolve_starts(pipeline: Pipeline, ids: list[str], side: str, by: str, reaso
                 pipeline.mergers[row["entity"]].starts.resolve(work, record, row, values[side], by, reason)
     for id, value in manual.items():
         resolve(pipeline, id, value, by, reason, side=side)
+
+
+def _resolve_race(pipeline: Pipeline, work: Work, row: dict[str, Any], given_at: float) -> None:
+    """`row` has the answer about a program's write.  The hub's side leaves the field as it is by now."""
+    merger, record = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"])
+    name, value = row["field"], row["value"]
+    record.touch(())
+    if given_at or value != row["sides"][1]["value"]:
+        record.cause.correlation, record.cause.system = row["correlation"], RESOLUTION
+        record.cause.time = merger.overrule(work, record, name, value, work.clock.time())
+    merger.conflicts.close(record, doubt_name(name, STORE), "resolved", value, by=row["by"], reason=row["reason"])
 
 
 def _resolve_level(pipeline: Pipeline, work: Work, row: dict[str, Any], given_at: float) -> None:

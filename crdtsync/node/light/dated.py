@@ -16,7 +16,7 @@ from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, Any, cast
 
 from crdtsync.clocks.hybrid import LIFTED, lifted, ms_of_stamp, stamp_of_ms, written_ms
-from crdtsync.datatypes import expiry, ledger, lwwregister, pncounter
+from crdtsync.datatypes import expiry, ledger, lwwregister, pncounter, races
 from crdtsync.datatypes.registry import DELETE, RECORDS
 from crdtsync.datatypes.uploads import RAISED_MAX, Dot, Receipt, Step
 from crdtsync.kernels import LATEST, PRESENCE, VALUES, row_dead, row_kind, row_latest
@@ -93,7 +93,8 @@ class DatedWrite:
         self._now_us = txn.now_us()
         self._clamped = time_ms * 1000 > self._now_us  # it then counts as made now, and nothing stored is newer
         self.at_us = max(min(time_ms * 1000, self._now_us), receipt.dated_us + 1)
-        self._dated = DatedTxn(BoundedTxn(txn, local.batch_bytes_max), self.at_us, receipt.raised_ms)
+        self._undated = BoundedTxn(txn, local.batch_bytes_max)
+        self._dated = DatedTxn(self._undated, self.at_us, receipt.raised_ms)
         self._txn = cast(Txn, self._dated)
         self._stamp_floor = txn.stamping()[1]
         self.steps: list[Step] = []
@@ -116,6 +117,8 @@ class DatedWrite:
         """
         verb, place, argument = operation
         if not self._clamped and self._is_superseded(verb, place, existing):
+            if verb in (lwwregister.SET, RECORDS.assign) and races.is_hubs_field(self._undated.get, place.prefix):
+                races.note(self._undated, place.prefix, self.at_us // 1000, argument)
             return False
         self._dated.least = self._least_stamp(place) if verb in REGISTER_WRITES else 0
         runner = self._local.runner(self._bucket)

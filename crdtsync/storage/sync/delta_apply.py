@@ -21,6 +21,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.equivocation import contradiction
 from crdtsync.storage.sync.leftovers import Leftovers
+from crdtsync.storage.sync.races import Clash, Races
 from crdtsync.storage.sync.validate import (
     Columns,
     ValidatedChunk,
@@ -45,9 +46,8 @@ class Joined(msgspec.Struct):
     images: list[bytes]
     before: Images
     skewed: int  # registers whose timestamp is far in the future
-    conflicts: int  # registers with concurrent writes
-    last_conflicts: list[tuple[bytes, bytes, bytes]]  # as many of them as are kept: key, our row, incoming row
-    suspects: list[tuple[bytes, bytes, bytes]]  # incoming rows that may contradict ours, in the same form
+    conflicts: list[Clash]  # registers with concurrent writes
+    suspects: list[Clash]  # incoming rows that may contradict ours
     unstored: Sequence[bytes] = ()  # incoming tombstones that found no row
 
 
@@ -57,6 +57,7 @@ class DeltaApplier:
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, leftovers: Leftovers) -> None:
         self._core, self._catalog, self._identity, self.leftovers = core, catalog, identity, leftovers
         self.conflicts: deque[Conflict] = deque(maxlen=CONFLICTS_KEPT)
+        self.races = Races(core, identity, leftovers)
 
     def has_room(self) -> bool:
         """Return whether more rows may be applied before the next checkpoint."""
@@ -210,6 +211,8 @@ class DeltaApplier:
             for joined in results:
                 if joined.skewed or joined.conflicts:
                     applied.conflicts += self.report(bucket, joined)
+            if received and applied.conflicts:
+                self.races.note(bucket, [clash for joined in results for clash in joined.conflicts])
         return applied
 
     def preview(self, bucket: Bucket, keys: list[bytes], incoming: list[bytes], strict: bool = False) -> Joined:
@@ -237,20 +240,19 @@ class DeltaApplier:
             keys, current, incoming, clock, core.actors.ids, alarm
         )
         if not conflicts and not suspects:
-            return Joined(changed, images, before, skewed, 0, [], [])
-        kept = conflicts[max(len(conflicts) - CONFLICTS_KEPT, 0) :]
-        pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (kept, suspects)]
-        return Joined(changed, images, before, skewed, len(conflicts), last_conflicts=pairs[0], suspects=pairs[1])
+            return Joined(changed, images, before, skewed, [], [])
+        pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (conflicts, suspects)]
+        return Joined(changed, images, before, skewed, conflicts=pairs[0], suspects=pairs[1])
 
     def report(self, bucket: Bucket, joined: Joined) -> int:
         """Count skewed timestamps and record the conflicts of a join. Return the number of conflicts."""
         if joined.skewed:
             self._core.counters["clock_skew_stamps"] += joined.skewed
         if joined.conflicts:
-            self._core.counters["conflicts"] += joined.conflicts
-        for conflict in joined.last_conflicts:
+            self._core.counters["conflicts"] += len(joined.conflicts)
+        for conflict in joined.conflicts[-CONFLICTS_KEPT:]:
             self._record_conflict(bucket, *conflict)
-        return joined.conflicts
+        return len(joined.conflicts)
 
     def _record_conflict(self, bucket: Bucket, key: bytes, old: bytes, incoming: bytes) -> None:
         ids = self._core.actors.ids

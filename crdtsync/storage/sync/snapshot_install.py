@@ -74,6 +74,7 @@ class SnapshotInstaller:
             with self._core.errors:
                 self._applier.leftovers.before_snapshot(hidden, staged)
                 self._staging.complete(hidden, staged, target, floor, stamp_floor)
+            self._applier.races.before_snapshot(hidden)
             return self._install(hidden)
         except (BadTransfer, RowDamaged):  # another snapshot brings a quarantined row again
             self._staging.drop(bucket)
@@ -200,6 +201,7 @@ class SnapshotInstaller:
                 merge = ReplayMerge(core, self._replay, self._writes, self._applier, self._staging, hidden)
             handed_back = not mark.get("read_only") and self._hand_back(hidden, merge)
             self._applier.leftovers.before_replay(hidden)
+            self._applier.races.before_snapshot(hidden)
             before = self._install_replaying(hidden, live, merge, handed_back)
         except CrdtsyncError:
             with suppress(CrdtsyncError):  # the next attempt drops it then

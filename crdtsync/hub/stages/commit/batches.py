@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, TypeVar
 
@@ -15,6 +16,7 @@ from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.checks import checker_for
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
+from crdtsync.hub.stages.commit.late_writes import LateWrites, leave_out_late_writes
 from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
 from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.stages.merge.posts import write_posts
@@ -61,9 +63,14 @@ class Committer:
             del self._noted[id(ids)]
 
     def is_untouched(self, entity: str) -> bool:
-        """Whether every write by a service to one of an entity's maps has been merged."""
-        follower = self.map_followers.get(entity)
-        return follower is not None and follower.consumer.caught_up
+        """Whether every write by a service to one of an entity's maps has been merged.
+
+        A unit of work asks before it reads the entity, so any later write is one that its commit has to look for.
+        """
+        if (follower := self.map_followers.get(entity)) is None:
+            return False
+        follower.is_disturbed = False
+        return follower.consumer.caught_up
 
     @contextmanager
     def posting(self, work: Work, *, merges: bool) -> Iterator[None]:
@@ -112,7 +119,7 @@ class Committer:
                     if batch and (created := batch[0].created):
                         self._write_created(batch[0].entity, created, step, ignored_by + bystanders)
                     else:
-                        self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
+                        self._write(work, [*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
             is_written = True
         finally:
@@ -167,13 +174,25 @@ class Committer:
         for some in list(self.flow_followers.values()):
             yield from list(some.values())
 
-    def _write(self, parts: list[Part], ignored_by: list[Consumer]) -> None:
+    def _write(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
+        followed = [part for part in parts if part.updates and not part.delete and part.entity in self.map_followers]
+
+        def check() -> None:
+            leave_out_late_writes(work, [part for part in followed if self.map_followers[part.entity].is_disturbed])
+
+        bucket = self._store.bucket
+        batch = partial(bucket.checked_batch, check) if followed else bucket.batch
+        while True:  # each round has fewer fields
+            with suppress(LateWrites):
+                return self._write_batch(batch(ignored_by=ignored_by), parts)
+
+    def _write_batch(self, batch: AbstractContextManager[object], parts: list[Part]) -> None:
         """The store takes a batch more cheaply up to its first deletion, so the bulk calls come first."""
         bucket = self._store.bucket
         rows: PackedRows = {}
         for part in parts:
             rows |= part.rows
-        with bucket.batch(ignored_by=ignored_by):
+        with batch:
             cleared = self._set_rows(rows)
             self._update_maps([part for part in parts if not part.delete])
             for key in cleared:

@@ -31,6 +31,12 @@ class MapFollower:
         self.is_idle = False  # it has come to rest, so even a batch that it ignores has to wake it
         # The keys of records whose movements it ignores, until they are merged.  It changes under the pipeline's lock.
         self.unmerged: set[str] = set()
+        self.is_disturbed = False  # a map has changed since the present unit of work began
+
+    def wake(self) -> None:
+        """The store calls it under its lock."""
+        self.is_disturbed = True
+        self.news.set()
 
     def may_ignore(self, batch: Sequence[Part]) -> bool:
         """A settled record's map gets every value that changes, so only another write can make the two differ.

@@ -18,7 +18,7 @@ Row = dict[str, Any]
 
 
 def new_row(
-    record: Record, system: str, name: str, field: Field, ours: int, theirs: int, cause: str, id: str = ""
+    record: Record, system: str, name: str, field: Field, ours: Any, theirs: Any, cause: str, id: str = ""
 ) -> Row:
     """An open conflict, by default with a random id.  Its first side is the system's, and its second the hub's."""
     id, now = (id or state.digest(record.clock.unique_id()))[:12], record.clock.time()

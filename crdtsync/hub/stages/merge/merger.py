@@ -79,7 +79,7 @@ class Merger:
         flows = config.whole.flows_about(fields.entity.name)
         self._has_one_way_target = bool({flow.link for flow in flows} - {flow.link for flow in flows if flow.inbound})
         self._policies = Policies(specs)
-        self._service_edits = ServiceEdits(fields, self._policies)
+        self._service_edits = ServiceEdits(fields, self._policies, conflicts)
         self._ledgers = Ledgers(fields, routes, conflicts)
         self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
@@ -127,7 +127,7 @@ class Merger:
         editors = self.editors(work, record)
         if self._service_edits.predates_deletion(record, stored):
             log.warning("%s was deleted after a write through the API, so the hub takes that write back", record.name)
-        elif not equal_fields(stored, before):
+        elif record.cause.has_races or not equal_fields(stored, before):
             stored = comparable(stored, before)
             self._service_edits.note(record, editors, stored)
         else:

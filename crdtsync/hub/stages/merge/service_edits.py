@@ -6,6 +6,7 @@ The merged state has a copy of the values that the hub wrote to the record's map
 from __future__ import annotations
 
 import logging
+from operator import attrgetter
 from typing import Any
 
 from crdtsync.hub.kit.deep_values import is_text_of
@@ -14,15 +15,23 @@ from crdtsync.hub.kit.json_null import EXACT_FORMS, parsed
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.values import plain
-from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import STORE
+from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
+from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Policies
-from crdtsync.hub.store.links.edit import EXISTS, next_edit
+from crdtsync.hub.stages.merge.races import Race, races_of
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, next_edit
 
 log = logging.getLogger("crdtsync.hub")
 CLOCK_TOLERANCE = 1.0  # seconds by which a write must precede a deletion to count as the earlier of the two
+UNKNOWN_CHANGE = (
+    "A program has written this value without knowing of another system's change, so the hub cannot tell what it has "
+    "changed. The record has all changes but the program's. Give the value that includes it."
+)
 
 
 def comparable(stored: dict[str, Any], merged: dict[str, Any]) -> dict[str, Any]:
@@ -47,13 +56,16 @@ def restore_map(record: Record, stored: dict[str, Any]) -> None:
 
 
 class ServiceEdits:
-    def __init__(self, fields: Fields, policies: Policies) -> None:
-        self._fields, self._policies = fields, policies
+    def __init__(self, fields: Fields, policies: Policies, conflicts: Conflicts) -> None:
+        self._fields, self._policies, self._conflicts = fields, policies, conflicts
 
     def note(self, record: Record, editors: list[Editor], stored: dict[str, Any]) -> None:
         """Turn the differences between a record and its `stored` map into edits of the store."""
         merged, when = record.merged, record.cause.stored_at or record.clock.time()
+        raced = self._take_races(record)
         for name, value in self._differences(record, stored).items():
+            if name in raced and equal(value, raced[name]):
+                continue
             old = merged.values.get(name)
             if name != EXISTS and value is not None and self._is_merge_result(merged, editors, name, value):
                 record.touch([name])
@@ -63,6 +75,40 @@ class ServiceEdits:
                 record.touch([name])
                 record.note_steps(STORE, merged.store_edits, [name], is_certain=True)
                 record.merged_changed, record.cause.time = True, max(record.cause.time, when)
+
+    def _take_races(self, record: Record) -> dict[str, Any]:
+        """Take the writes that were made without knowing the hub's value.  Returns the values of the new ones."""
+        merged, taken = record.merged, dict[str, Any]()
+        races = races_of(self._conflicts.store, record.name) if merged.exists else ()
+        for race in sorted((each for each in races if each.time > merged.deleted_at), key=attrgetter("time")):
+            given = (
+                comparable({race.field: race.value}, merged.values) if race.field not in self._fields.ledgers else {}
+            )
+            for name, value in self._accepted(record, given).items():
+                policy, last = self._policies.field(name).merge, merged.store_edits.get(name)
+                if policy in ACCUMULATING:
+                    taken |= {name: value} if self._ask(record, race, value) else {}
+                elif last is None or last.time < race.time:
+                    merged.store_edits[name] = next_edit(policy, last, None, value, race.time, merged.deleted_at)
+                    record.touch([name])
+                    record.merged_changed, record.cause.time = True, max(record.cause.time, race.time)
+                    taken[name] = value
+        return taken
+
+    def _ask(self, record: Record, race: Race, value: Any) -> bool:
+        """A write has only the new total or set, so its change is unknown.  Returns whether the question is new."""
+        slot, id, ours = (
+            doubt_name(race.field, STORE),
+            state.digest(race.row)[:12],
+            record.merged.values.get(race.field),
+        )
+        if (mark := record.merged.conflicts.get(slot)) is not None and mark.id == id:
+            return False
+        spec = self._policies.field(race.field)
+        row = level_conflicts.new_row(record, STORE, race.field, spec, ours, value, UNKNOWN_CHANGE, id)
+        self._conflicts.close(record, slot, "lapsed", ours, reason="A later write has raised the same question.")
+        self._conflicts.add(record, slot, row | {"kind": "review", "policy": spec.merge, "link": STORE}, race.time)
+        return True
 
     def predates_deletion(self, record: Record, stored: dict[str, Any]) -> bool:
         """Whether the map of a deleted record was written before the deletion, as by a device that was offline."""

@@ -1,0 +1,52 @@
+"""Keeps a commit from overwriting what a program has written to a map since the unit of work read it.
+
+The program's value then stays in the map, where the map's follower finds it.  So it counts as an edit after the unit's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from crdtsync.hub.kit import codec
+from crdtsync.hub.kit.equality import equal
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.commit.rows import Part, Updates, field_names
+from crdtsync.hub.stages.merge.service_edits import comparable
+
+_decode_fields = codec.decoder(dict[str, msgspec.Raw])
+
+
+class LateWrites(Exception):
+    """The batch has changed nothing, and no longer has the fields that a program has written.  Write it again."""
+
+
+def leave_out_late_writes(work: Work, parts: Sequence[Part]) -> None:
+    """Call it under the store's lock, before the batch is applied.  Raises LateWrites."""
+    found = [(part, name, fields) for part in parts for name, fields in _late_writes(work, part) if fields]
+    for part, name, fields in found:
+        part.updates[name] = _without(part.updates[name], fields)
+    if found:
+        raise LateWrites
+
+
+def _late_writes(work: Work, part: Part) -> Iterator[tuple[str, set[str]]]:
+    """Yield each map's name, with the updated fields that are neither as the hub wrote them nor as it read them."""
+    names = list(part.updates)
+    keys = [name.partition(":")[2] for name in names]
+    before = zip(work.state.maps(names), load_published(work.state, part.entity, keys), strict=True)
+    for name, key, (stored, published) in zip(names, keys, before, strict=True):
+        read = work.entity(part.entity).read_maps.get(key)
+        present, expected = (comparable(stored, published.values), published.values) if read is None else (stored, read)
+        yield (
+            name,
+            {each for each in field_names(part.updates[name]) if not equal(present.get(each), expected.get(each))},
+        )
+
+
+def _without(updates: Updates, fields: set[str]) -> Updates:
+    if isinstance(updates, bytes):
+        return msgspec.msgpack.encode({k: v for k, v in _decode_fields(updates).items() if k not in fields})
+    return {name: value for name, value in updates.items() if name not in fields}

@@ -1,0 +1,174 @@
+"""A program writes a record's field while the hub writes it too.  The field's merge policy decides."""
+
+from contextvars import Context
+
+import pytest
+
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.stages.commit.batches import Committer
+from crdtsync.hub.stages.merge.races import RACES
+from tests.hub.clock import clock
+from tests.hub.helpers import flow, ready, system, until
+from tests.node.test_edge import site
+from tests.web.light.device import Device, now_ms, op
+from tests.web.serving import served
+
+__all__ = ["site"]
+
+RANKED = '{ merge = "rank", order = ["store", "erp"] }'
+
+
+def file(policy, nodes='nodes = ["node0"]'):
+    entity = f'[entities.item]\nfields.n = {policy}\nfields.name = "lww"\n'
+    return entity + system("erp", "Log", nodes) + flow("erp", "both")
+
+
+def conflicts(running, status):
+    return list(views.conflict_log(running.pipeline.state, status=status))
+
+
+def ends_with(value, systems, *nodes):
+    until(lambda: systems["erp"].get("1", "n") == value)
+    until(lambda: all(node.get("item:1")["n"] == value and not list(node.keys(RACES)) for node in nodes))
+
+
+@pytest.fixture
+def race(virtual_cluster, hub, systems):
+    """From 10, a program on a node that is cut off writes 8, and the ERP 7.  Returns the hub and the nodes."""
+
+    def run(policy, *, is_program_first=True, meets_at="node0"):
+        first, _, third = cluster = virtual_cluster(3)
+        systems["erp"].put("1", n=10)
+        running = ready(hub(file(policy), node=first))
+        until(lambda: third.get("item:1") == {"n": 10})
+        cluster.partition(["node2"])
+        writes = [lambda: third.map("item:1").update({"n": 8}), lambda: systems["erp"].put("1", n=7)]
+        for write in writes if is_program_first else reversed(writes):
+            clock.sleep(3)
+            write()
+        clock.sleep(3)
+        assert first.get("item:1") == {"n": 7}
+        if meets_at != "node0":
+            cluster.partition(["node0"])
+            clock.sleep(20)
+        cluster.heal()
+        clock.sleep(20)
+        return running, list(cluster)
+
+    return run
+
+
+@pytest.mark.parametrize("meets_at", ["node0", "other nodes"])
+@pytest.mark.parametrize("is_program_first", [True, False])
+@pytest.mark.parametrize(("policy", "value"), [('"max"', 8), ('"min"', 7), (RANKED, 8)], ids=["max", "min", "rank"])
+def test_the_policy_decides_and_the_conflict_is_logged(race, systems, policy, value, is_program_first, meets_at):
+    running, nodes = race(policy, is_program_first=is_program_first, meets_at=meets_at)
+    ends_with(value, systems, *nodes)
+    (logged,) = conflicts(running, "merged")
+    assert {side["system"]: side["value"] for side in logged["sides"]} == {"store": 8, "erp": 7}
+
+
+def test_the_later_edit_wins_although_the_hub_has_written_the_earlier_one_last(virtual_cluster, hub, systems):
+    first, _, third = cluster = virtual_cluster(3)
+    systems["erp"].put("1", n=10)
+    ready(hub(file('"lww"'), node=first))
+    until(lambda: "item:1" in third)
+    cluster.partition(["node2"])
+    systems["erp"].down = True
+    clock.sleep(3)
+    systems["erp"].put("1", n=7)
+    clock.sleep(3)
+    third.map("item:1").update({"n": 8})
+    clock.sleep(3)
+    systems["erp"].down = False
+    until(lambda: first.get("item:1") == {"n": 7}, 90)
+    cluster.heal()
+    ends_with(8, systems, *cluster)
+
+
+@pytest.mark.parametrize("is_program_first", [True, False])
+def test_a_manual_field_waits_for_a_person(race, systems, is_program_first):
+    running, nodes = race('"manual"', is_program_first=is_program_first)
+    (asked,) = conflicts(running, "open")
+    actions.resolve(running.pipeline.state, asked["id"], side="store", by="test", reason="known", wait=0)
+    ends_with(8, systems, *nodes)
+
+
+@pytest.mark.parametrize("is_program_first", [True, False])
+@pytest.mark.parametrize(("answer", "total"), [({"value": 4}, 4), ({"side": "hub"}, 6)], ids=["value", "side"])
+def test_a_counter_keeps_the_sales_and_asks_about_the_programs_change(race, systems, is_program_first, answer, total):
+    running, nodes = race('"sum"', is_program_first=is_program_first, meets_at="other nodes")
+    ends_with(7, systems, *nodes)
+    systems["erp"].put("1", n=6)
+    ends_with(6, systems, *nodes)
+    (asked,) = conflicts(running, "open")
+    assert [side["value"] for side in asked["sides"]] == [8, 7]
+    actions.resolve(running.pipeline.state, asked["id"], **answer, by="test", reason="known", wait=0)
+    until(lambda: not conflicts(running, "open"))
+    ends_with(total, systems, *nodes)
+
+
+def test_a_write_that_has_seen_the_hubs_value_is_no_conflict(virtual_cluster, hub, systems):
+    first, _, third = cluster = virtual_cluster(3)
+    systems["erp"].put("1", n=10)
+    running = ready(hub(file('"sum"'), node=first))
+    until(lambda: "item:1" in third)
+    cluster.partition(["node2"])
+    third.map("item:1").update({"n": 8})
+    clock.sleep(30)
+    cluster.heal()
+    ends_with(8, systems, *cluster)
+    assert not conflicts(running, "")
+
+
+@pytest.mark.parametrize("edits", [0, 1], ids=["settled", "expanded"])
+def test_a_write_between_the_hubs_read_and_its_commit_is_not_lost(hub, systems, monkeypatch, edits):
+    systems["erp"].put("1", n=10, name="Lamp")
+    node = ready(hub(file('"max"' if edits else '"lww"', nodes=""))).node
+    clock.sleep(5)
+    commit, written = Committer.commit, []
+
+    def commit_after_a_write(committer, work, **options):
+        if "item" in work.entities and work.entities["item"].changes and not written:
+            written.append(Context().run(node.map("item:1").update, {"n": 12}))
+        commit(committer, work, **options)
+
+    monkeypatch.setattr(Committer, "commit", commit_after_a_write)
+    systems["erp"].put("1", n=11, name="Desk")
+    ends_with(12, systems, node)
+    assert node.get("item:1")["name"] == "Desk"
+
+
+@pytest.mark.threads
+def test_a_browsers_earlier_write_reaches_the_policy(hub, systems):
+    systems["erp"].put("1", n=7)
+    node = ready(hub(file('"max"', nodes=""))).node
+    device = Device()
+    device.write(op("map.update", "item:1", {"n": 8}), at=now_ms() - 60_000)
+    with served(node) as api:
+        device.upload(api)
+    ends_with(8, systems, node)
+
+
+@pytest.mark.threads
+@pytest.mark.parametrize("lease", [3600, pytest.param(1, marks=pytest.mark.long)], ids=["in time", "after its lease"])
+def test_a_devices_earlier_write_reaches_the_policy(site, hub, systems, lease):
+    systems["erp"].put("1", n=10)
+    with site.server() as server, site.edge(lease=lease) as till:
+        running = ready(hub(file('"max"', nodes=""), node=server))
+        until(lambda: "item:1" in till)
+        running.stop()
+    with site.edge(lease=lease) as till:
+        till.map("item:1").update({"n": 12})
+    ready(hub(file('"max"', nodes=""), node=(server := site.server())))
+    systems["erp"].put("1", n=11)
+    until(lambda: server.get("item:1") == {"n": 11})
+    if lease == 1:
+        server.lwwregister("other").set(1)
+        collected = server.local.store.core.counters["rows_collected"]
+        server.delete("other")
+        until(lambda: server.local.store.core.counters["rows_collected"] > collected)
+        until(lambda: not server.status()["edges"]["leased"])
+    till = site.edge(lease=lease)
+    ends_with(12, systems, server, till)
+    assert till.local.store.core.counters["replays"] == (lease == 1)
