@@ -11,7 +11,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.sql.multisets import Multiset
-from crdtsync.hub.operations import actions
+from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.schema.tables.keeper import TableKeeper
 from crdtsync.hub.spec import ROW
@@ -130,8 +130,10 @@ def test_an_update_that_keeps_the_name_of_a_row_arrives(databases, connect, hub,
     arrives("UPDATE log SET doc = 'null' WHERE level = 2")
     arrives("UPDATE log SET doc = '[1,  2]' WHERE level = 3")
     arrives("UPDATE log SET line = '2026-03-01T12:00:00' WHERE level = 3")
-    arrives("INSERT INTO log (level) VALUES (2)")  # beside the row with JSON's null, which stays
-    arrives("DELETE FROM log WHERE level = 2 AND doc IS NULL", target if options else source)
+    source.run("INSERT INTO log (level) VALUES (2)")  # beside the row with JSON's null
+    until(lambda: is_refused_for_spelling(running))
+    assert target.run(LEVELS) == [(1, 3), (2, 1), (3, 1)]
+    arrives("DELETE FROM log WHERE level = 2 AND doc IS NULL")
     arrives("UPDATE log SET doc = '[1,2]' WHERE level = 3", target if options else source)
 
     running.stop()
@@ -433,3 +435,34 @@ def test_what_a_multiset_cannot_do_is_a_mistake_in_the_file():
     """
     with pytest.raises(ConfigError, match="a row is known by its values"):
         crdtsync.hub.parse(text)
+
+
+def is_refused_for_spelling(running):
+    reasons = [letter["reason"] for letter in views.dead_letters(running.pipeline.state)]
+    return len(reasons) == 1 and "rows that differ only in spelling" in reasons[0]
+
+
+@pytest.mark.parametrize(
+    ("column", "one", "other"),
+    [("doc", "NULL", "'null'"), ("doc", "'[1,2]'", "'[1, 2]'"), ("line", "'2026-03-01 12:00'", "'2026-03-01T12:00'")],
+    ids=["null", "document", "time"],
+)
+@cases("postgres postgres one way", quick=["sqlite sqlite one way", "sqlite sqlite two ways"])
+def test_rows_that_differ_only_in_spelling_wait_until_they_are_alike(databases, connect, options, column, one, other):  # noqa: F811
+    source, target = databases
+    insert = f"INSERT INTO log (level, {column}) VALUES"
+    source.run("CREATE TABLE log (level int, doc json, line text)", f"{insert} (1, {one}), (1, {other}), (2, {one})")
+    running = connect(source, target, options=options)
+    has(target, LEVELS, [(2, 1)])
+    until(lambda: is_refused_for_spelling(running))
+    source.run(f"{insert} (1, {one}), (3, {one})")
+    has(target, LEVELS, [(2, 1), (3, 1)])
+    clock.sleep(0 if clock.virtual is None else 40)  # verification leaves them alone too
+    assert is_refused_for_spelling(running) and target.run(LEVELS) == [(2, 1), (3, 1)]
+
+    source.run(f"UPDATE log SET {column} = {other} WHERE level = 1")
+    spellings = f"SELECT CAST({column} AS text) FROM log WHERE level = 1"
+    has(target, spellings, source.run(spellings))
+    until(lambda: not list(views.dead_letters(running.pipeline.state)))
+    until(lambda: status_of(running)["state"] == "healthy", 60, every=1)  # after the next verification
+    assert is_in_step(running)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import TypeVar
 
 from crdtsync.hub.connector import Event
@@ -13,16 +13,17 @@ Key = TypeVar("Key")
 
 
 def logged_counts(
-    flow: Flow, changes: Sequence[Event], sides: Sequence[Mapping[Key, tuple[Row, bool]]]
+    flow: Flow, changes: Sequence[Event], sides: Sequence[Mapping[Key, tuple[Row, bool]]], refused: Container[Key]
 ) -> list[dict[Key, int]]:
     """Return for each change the numbers of its rows after it.  The caller has to query those that are left out.
 
-    `sides` has the rows of each change, each with whether the change has taken it away.
+    `sides` has the rows of each change, each with whether the change has taken it away.  The hub's numbers lack
+    changes of the `refused` rows.
     """
     hub, pairs = known_rows.get(), list(zip(changes, sides, strict=True))
     rows = {key: row for change, of_change in pairs if not change.own for key, (row, _) in of_change.items()}
     before = {key: each for key, each in zip(rows, hub.copies(flow, list(rows.values())), strict=True) if each}
-    numbers = {key: each.number for key, each in before.items()}
+    numbers = {key: each.number for key, each in before.items() if key not in refused}
     counts: list[dict[Key, int]] = []
     for change, of_change in pairs:
         for key in of_change.keys() & numbers.keys():

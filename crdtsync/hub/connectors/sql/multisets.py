@@ -45,6 +45,11 @@ PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20
 DELETED_AT_ONCE = 100  # distinct rows in one statement; SQLite limits the depth of a condition
 REFERENCE_CHARACTERS = 30  # that a record's key keeps free for each local id
+MIXED = (
+    "The table {} has no key, and has rows that differ only in spelling: in NULL and JSON's null, or in how a document "
+    "or a time is written. The hub cannot tell them apart, so it holds their changes back. Spell them alike, or give "
+    "the table a primary key."
+)
 
 Data = dict[str, Any]
 Key = tuple[str | None, ...]  # the row's local ids, and then its name
@@ -91,6 +96,7 @@ class Multiset:
         self._texts = {name for name, field in flow.fields.items() if field.type == "string"}
         self._forms = RowForms(db, flow, table)
         self._found: dict[Key, Data] = {}  # a copy of each row that `rows_with` has found, since naming is costly
+        self._mixed: set[Key] = set()  # those of them whose copies have several forms
 
     # -- names
 
@@ -128,7 +134,8 @@ class Multiset:
             data = self.named(self._db.logged_data(self._table, self._flow.resource, row), 1)
             if (key := self.key_of(data)) in found:
                 found[key].append(row)
-                self._found.setdefault(key, data)
+                if self._forms.of(self._found.setdefault(key, data)) != self._forms.of(data):
+                    self._mixed.add(key)
         return found
 
     def _narrowing(self, keys: Collection[Key]) -> str:
@@ -174,12 +181,15 @@ class Multiset:
     def counted(self, changes: Sequence[Event], *, with_echoes: bool = False) -> list[list[Event]]:
         """For each change of the log, the events of the row before and after it.  Queries must see the changes."""
         sides = [self._sides(change) for change in changes]
-        steps = list(zip(changes, sides, logged_counts(self._flow, changes, sides), strict=True))
+        varying = {key for rows in sides for key, (data, _) in rows.items() if self._forms.may_vary(data)}
+        refused = {key for key in varying if self._notes.get(self._note(key, "mixed"))}
+        steps = list(zip(changes, sides, logged_counts(self._flow, changes, sides, refused), strict=True))
         looked_up = (
             key
             for change, rows, logged in steps
             for key, (_, is_gone) in rows.items()
             if (with_echoes if change.own else key not in logged)
+            or (logged.get(key, 0) > 1 and key in varying)
             or (is_gone and self._forms.columns and logged.get(key, change.own and self._notes.get(self._note(key))))
         )
         counts = {key: len(rows) for key, rows in self.rows_with(looked_up).items()}
@@ -194,6 +204,8 @@ class Multiset:
             found = Event(change.resource, data | {COPIES: copies}, not copies, "", change.time, change.version)
             found.current, found.own, found.transaction = change.current, change.own, change.transaction
             found.type = "delete" if not copies else "insert" if copies == 1 and not is_gone else "update"
+            if not change.own and (key in self._mixed or key in refused):
+                self._judge_forms(found, key, is_mixed=key in self._mixed)
             return found
 
         found = [[event(change, key, *side, logged) for key, side in rows.items()] for change, rows, logged in steps]
@@ -201,6 +213,11 @@ class Multiset:
             if old.deleted and not old.own:
                 old.data[SUCCESSOR] = {name: new.data.get(name) for name in (*self._references, ROW)}
         return found
+
+    def _judge_forms(self, event: Event, key: Key, *, is_mixed: bool) -> None:
+        """Refuse a row whose copies have several forms.  The `ref` lets its first good event end the dead letter."""
+        event.ref, event.error = repr(key), MIXED.format(self._flow.resource) if is_mixed else ""
+        self._notes.put(self._note(key, "mixed"), is_mixed or None)
 
     def _as_remaining(self, key: Key, gone: Data, *, is_echo: bool) -> Data:
         """Return a deleted row's data in the form of a copy that is left, which would otherwise get the deleted form.
@@ -222,22 +239,27 @@ class Multiset:
         """The pages of a scan, from those of the table's rows.  They are counted in a file that SQLite removes."""
         version, total = None, None
         with closing(sqlite3.connect("", check_same_thread=False)) as file:
-            file.execute("CREATE TABLE rows (key UNIQUE, data, copies)")
-            add = "INSERT INTO rows VALUES (?, ?, 1) ON CONFLICT (key) DO UPDATE SET copies = copies + 1"
+            file.execute("CREATE TABLE rows (key UNIQUE, data, copies, form, is_mixed)")
+            add = (
+                "INSERT INTO rows VALUES (?, ?, 1, ?, 0) "
+                "ON CONFLICT (key) DO UPDATE SET copies = copies + 1, is_mixed = is_mixed OR form != excluded.form"
+            )
             for page in pages:
                 unreadable = []
                 for event in page.events:
                     data, version = self.named(event.data, 1), event.version if version is None else version
                     try:
-                        file.execute(add, (repr(self.key_of(data)), codec.pack(data)))
+                        file.execute(add, (repr(self.key_of(data)), codec.pack(data), hash(self._forms.of(data))))
                     except (TypeError, ValueError):  # such as text that is not valid, which the hub quarantines
                         unreadable.append(replace(event, data=data))
                 total = page.total or total
                 yield Page(unreadable, total=total)
             events, size = [], 0
-            for packed, copies in file.execute("SELECT data, copies FROM rows ORDER BY rowid"):
+            for packed, copies, is_mixed in file.execute("SELECT data, copies, is_mixed FROM rows ORDER BY rowid"):
                 data = codec.unpack(packed) | {COPIES: copies}
                 events.append(Event(self._flow.resource, data, version=version, current=True))
+                if is_mixed and self._flow.inbound:
+                    self._judge_forms(events[-1], self.key_of(data), is_mixed=True)
                 if len(events) == PAGE_ROWS or (size := size + len(packed)) >= PAGE_BYTES:
                     yield Page(events, total=total)
                     events, size = [], 0
@@ -267,8 +289,7 @@ class Multiset:
             elif had or self._flow.creates:
                 if 0 < wanted < had:  # the first ones are deleted
                     present[keys[index]].sort(key=lambda row: not self._forms.lacking(row, write.data))
-                # With more copies than before, the write's form may be that of only the new ones.
-                if 0 < wanted <= had and (statements := self._updates(write, present[keys[index]][-wanted:])):
+                if wanted and had and (statements := self._updates(write, present[keys[index]][-wanted:])):
                     updates[index] = statements
                 if wanted != had or index in updates:
                     self._note_copies(keys[index], had, wanted)
@@ -351,8 +372,8 @@ class Multiset:
             if name not in self._computed
         )
 
-    def _note(self, key: Key) -> str:
-        return f"copies/{self._flow.resource}/{key}"
+    def _note(self, key: Key, kind: str = "copies") -> str:
+        return f"{kind}/{self._flow.resource}/{key}"
 
     def _note_copies(self, key: Key, had: int, wanted: int) -> None:
         """Without a note, an echo takes an insert for the only copy, and a deletion for the last."""

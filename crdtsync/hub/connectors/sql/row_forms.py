@@ -2,6 +2,8 @@
 
 A name is alike in every kind of database, so it ignores the *form* of a value: whether it is NULL or JSON's null, how a
 document is spelled, and how a text spells a time.  An update of only that keeps the row's record, and changes a field.
+
+A record has one form for all its copies.  So a row whose copies have several forms is refused until they have one.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from crdtsync.hub.connectors.sql.dialect import Row, SqlRows
+from crdtsync.hub.connectors.sql.row_names import CLOCK, MOMENT
 from crdtsync.hub.kit.json_null import JsonText, loads_exactly, parsed
 from crdtsync.hub.spec import Flow
 
@@ -23,6 +26,15 @@ class RowForms:
             for name, column in table.columns.items()
             if not column.generated and (name in self._json or db.kind_of(table, name) in ("text", "other"))
         ]
+
+    def of(self, data: Mapping[str, Any]) -> str:
+        """Return a text that is the same for the copies of a row which have the same form."""
+        return repr([data.get(name) for name in self.columns])
+
+    def may_vary(self, data: Mapping[str, Any]) -> bool:
+        """Return whether another copy of a row could have another form."""
+        texts = (value for name in self.columns if type(value := data.get(name)) is str)
+        return bool(self._json) or any(MOMENT.fullmatch(text) or CLOCK.fullmatch(text) for text in texts)
 
     def lacking(self, row: Row, written: Mapping[str, Any]) -> dict[str, Any]:
         """Return the values of a write that a row with the write's name has in another form."""
