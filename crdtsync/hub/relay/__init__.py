@@ -20,6 +20,7 @@ between the hub's buckets and each site's, and the store replicates a site's buc
 | `dangling`  | notes a site's references to missing rows, which must not fetch them later    |
 | `links`     | takes a site's links, or refuses them                                         |
 | `records`   | gives a site its records and their changes, and takes away those that leave   |
+| `stale`     | asks about a row that a restore has brought back after it had left            |
 | `families`  | lists the other rows that cross, and whose each of them is                    |
 | `rows`      | exchanges those rows                                                          |
 | `notes`     | checks a site's writes of those that all nodes share                          |

@@ -11,13 +11,16 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.records.joining import OPENINGS
 from crdtsync.hub.records.merged import Merged, TakenEdit
 from crdtsync.hub.records.stored import read_link, read_merged, read_published, read_record
+from crdtsync.hub.relay import stale
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.rules.subsets.graph import Name, Reach
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import LinkInfo, State
 
@@ -82,6 +85,7 @@ class Links:
     def __init__(self, hub: State, system: str, copy: SiteCopy, refusals: Refusals, audiences: Audiences) -> None:
         self._hub, self._system, self._copy, self._refusals, self._audiences = hub, system, copy, refusals, audiences
         self.layouts: Mapping[str, EntityLinks] = {}
+        self.stale = stale.StaleRows(hub, system)
         self._refused: dict[LinkName, _Offer] = {}
 
     def own(self, entity: str) -> dict[str, LinkInfo]:
@@ -91,7 +95,12 @@ class Links:
     def may_change(self, entity: str, key: str) -> bool:
         """Return whether the site holds the record, or no record has this key."""
         name = Row(False, state.merged_prefix(entity) + key)
-        return is_live(name.read(self._copy.store)) or not is_live(name.read(self._hub))
+        holds = is_live(name.read(self._copy.store)) and not self.is_hidden(entity, key)
+        return holds or not is_live(name.read(self._hub))
+
+    def is_hidden(self, entity: str, key: str) -> bool:
+        """Return whether the site has only a stale row of a record outside its subset."""
+        return self.stale.has(entity, key) and not self._audiences.has(self._system, entity, key)
 
     def may_rename(self, entity: str, key: str, to: str) -> bool:
         """Return whether both keys are open to the site, and the new one connects the row with no foreign rows."""
@@ -105,7 +114,8 @@ class Links:
         """The site has yet to get the record of a new member, or of a row that it has just entered."""
         if self._audiences.has(self._system, entity, key) or self.may_change(entity, key):
             return True
-        return any(link_in(Row(False, prefix + key).read(self._hub)).may_exist for prefix in self.own(entity))
+        links = (link_in(Row(False, prefix + key).read(self._hub)) for prefix in self.own(entity))
+        return any(link.may_exist for link in links) and not self.is_hidden(entity, key)
 
     def is_refused(self, prefix: str, key: str) -> bool:
         return self._refusals.has(prefix + key)
@@ -118,8 +128,8 @@ class Links:
         """Take or refuse some links.  Returns those that it has judged, among which may be earlier ones."""
         if any(name in self._refused for name in names):
             names, self._refused = list(dict.fromkeys([*names, *self._refused])), {}
-        forgotten: Writes = {}
-        offers = dict(self._offers(names, forgotten))
+        corrections: Writes = {}
+        offers = dict(self._offers(names, corrections))
         self._refuse_among(offers)
         taken = {name: offer for name, offer in offers.items() if name not in self._refused}
         for _, prefix, key in (name for name in names if name not in self._refused):
@@ -128,11 +138,11 @@ class Links:
         dangling.difference_update(*(offer.reach.addresses for offer in taken.values()))
         self._audiences.dangling.add(self._system, sorted(dangling))
         write(self._hub, {Row(False, prefix + key): offer.packed for (_, prefix, key), offer in taken.items()})
-        self._copy.write(forgotten)
+        self._copy.write(corrections)
         return names
 
-    def _offers(self, names: list[LinkName], forgotten: Writes) -> Iterator[tuple[LinkName, _Offer]]:
-        """Add the links to `forgotten` that say nothing about the record that has their key."""
+    def _offers(self, names: list[LinkName], corrections: Writes) -> Iterator[tuple[LinkName, _Offer]]:
+        """Add to `corrections` what the office replaces in the site's bucket."""
         for (entity, prefix), some in grouped(names, lambda name: name[:2]).items():
             keys, site = [key for *_, key in some], self._copy.store
             rows = site.rows.packed(prefix, keys), self._hub.rows.packed(prefix, keys)
@@ -140,14 +150,37 @@ class Links:
                 if packed == before:
                     continue
                 theirs, ours = link_in(packed), link_in(before)  # which also shows that it is a link
-                if theirs.claims_row:
+                if self._is_finding(entity, prefix, key, theirs, ours):
+                    self.stale.add(entity, key)
+                    link = stale.as_finding(theirs, ours, self._hub.clock.unique_id()).pack({})
+                    opening = f"{OPENINGS}{entity}/{state.digest(self.own(entity)[prefix].name, key)}"
+                    corrections |= {Row(False, prefix + key): link, Row(False, opening): None}
+                    yield (entity, prefix, key), _Offer(link, NO_REACH, set())
+                elif self.is_hidden(entity, key):
+                    yield (entity, prefix, key), _Offer(packed, NO_REACH, set())
+                elif theirs.claims_row:
                     reach = self._reach(entity, key, theirs, ours)
                     obstacles = {name for name in ((entity, key), *reach.rows) if not self._may_reach(*name)}
                     yield (entity, prefix, key), _Offer(packed, reach, obstacles)
                 elif ours.may_exist or self._is_about_record(entity, prefix, key):
                     yield (entity, prefix, key), _Offer(packed, NO_REACH, set())
                 elif packed is not None:
-                    forgotten[Row(False, prefix + key)] = None
+                    corrections[Row(False, prefix + key)] = None
+
+    def _is_finding(self, entity: str, prefix: str, key: str, theirs: Link, ours: Link) -> bool:
+        """Return whether a link shows a stale row, of which the office takes no edits; see `stale.py`."""
+        if self.is_hidden(entity, key):
+            return not theirs.edits.items() <= ours.edits.items() or not (
+                theirs.found is None or theirs.found.has_gone_back
+            )
+        if self.stale.has(entity, key):  # the site may have written its link before it got the office's
+            return theirs.claims_row and theirs.edits.get(EXISTS) != ours.edits.get(EXISTS)
+        if not (
+            stale.is_made_anew(theirs, ours) and is_live(Row(False, state.merged_prefix(entity) + key).read(self._hub))
+        ):
+            return False
+        has_returned = self.is_refused(prefix, key) and self._audiences.has(self._system, entity, key)
+        return has_returned or stale.is_unlogged(theirs)
 
     def _is_about_record(self, entity: str, prefix: str, key: str) -> bool:
         """Return whether a deletion concerns the record with that key, rather than a row that was refused."""

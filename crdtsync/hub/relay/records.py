@@ -23,7 +23,7 @@ from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_link, read_merged, read_published
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.recovery import held_rows
-from crdtsync.hub.relay import views
+from crdtsync.hub.relay import stale, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
 from crdtsync.hub.relay.links import Links, is_live, link_in
@@ -76,6 +76,7 @@ class Records:
         for found in self._read(entity, list(due)):
             is_needed = (entity, found.key) in self.needed
             self.needed.discard((entity, found.key))
+            self._end_staleness(entity, found)
             if found.record is None:
                 self._lacks(entity, found, outcome)
             elif found.key in members:
@@ -138,13 +139,26 @@ class Records:
         outcome.followed[found.key] = is_needed or has_row or is_unmerged or is_live(found.copy)
         if not outcome.followed[found.key]:
             return
-        if (leaving := found.leaving) is None or is_needed or is_unmerged:
+        leaving, released = found.leaving, self._copy.store.rows.get(f"{sites.RELEASED}{entity}/{found.key}")
+        is_due = leaving is None or is_needed or is_unmerged
+        if self._links.is_hidden(entity, found.key) and (is_due or has_row):
+            self._put_blank(entity, found, leaving or Leaving(self._hub.clock.unique_id(), by_edit=True), outcome)
+        elif is_due:
             by_edit = self.by_edit and (is_live(found.copy) or is_edited(found.record))
             leaving = leaving or Leaving(self._hub.clock.unique_id(), by_edit)
             self._put(entity, found, logged, leaving, outcome)
-        elif not has_row and self._copy.store.rows.get(f"{sites.RELEASED}{entity}/{found.key}") == leaving.id:
+        elif leaving and not has_row and released == leaving.id:
             self._drop(entity, found, outcome)
+            self._links.stale.remove(entity, found.key)
             outcome.followed[found.key] = False
+
+    def _end_staleness(self, entity: str, found: _Found) -> None:
+        """A stale row is an ordinary one again once its record is deleted, or is in the subset and decided."""
+        links = self._links
+        if links.stale.has(entity, found.key) and not (links.is_hidden(entity, found.key) and is_live(found.record)):
+            merged, names = read_merged(found.record), links.own(entity)
+            if not any(held_rows.is_undecided(merged, names[e].name, link_in(row)) for e, row in found.links.items()):
+                links.stale.remove(entity, found.key)
 
     def _taken_links(self, found: _Found) -> list[bytes]:
         return [row for prefix, row in found.links.items() if row and not self._links.is_refused(prefix, found.key)]
@@ -162,6 +176,11 @@ class Records:
         )
 
     # -- writing
+
+    def _put_blank(self, entity: str, found: _Found, leaving: Leaving, outcome: Outcome) -> None:
+        for prefix, link in ((prefix, row) for prefix, row in found.links.items() if row):
+            record = stale.blank_record(found.record, self._links.own(entity)[prefix].name, link_in(link))
+            self._put(entity, found._replace(record=record), [], leaving, outcome)
 
     def _put(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
         key, writes = found.key, outcome.writes
@@ -186,7 +205,7 @@ class Records:
 
     def _other_links(self, entity: str, found: _Found, record: Published) -> Iterator[tuple[Row, bytes | None]]:
         """The gate has to know which database has deleted a record, also if that is another site's."""
-        if entity not in self._links.layouts:
+        if entity not in self._links.layouts or (record.exists and self._links.is_hidden(entity, found.key)):
             return
         prefixes = self._links.layouts[entity].of_office
         deleted = None if record.exists or record.values else read_merged(found.record)

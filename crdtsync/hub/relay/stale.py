@@ -1,0 +1,65 @@
+"""Deals with a row that a restore has brought back to a site after the row had left its subset.
+
+The site has forgotten that row, and reports it as a new one.  The office still has the site's former link, with its
+share of each counter.  It notes the row in that link as a finding, so a person is asked, as after any restore.  Unless
+the record is in the site's subset again, the site can neither change it nor see its values.
+"""
+
+from __future__ import annotations
+
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.store import sites
+from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links.edit import EXISTS, INITIAL, fields_of
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.state import State
+
+STALE = sites.ROOT + "stale/"  # + system/entity/key: true
+
+
+class StaleRows:
+    """Stores the records of one site that have such a row."""
+
+    def __init__(self, store: State, system: str) -> None:
+        self._rows, self._prefix = store.rows, f"{STALE}{system}/"
+        self._names = {name for name, _ in store.rows.items(self._prefix)}
+
+    def has(self, entity: str, key: str) -> bool:
+        return f"{entity}/{key}" in self._names
+
+    def add(self, entity: str, key: str) -> None:
+        self._rows.put(f"{self._prefix}{entity}/{key}", True)
+        self._names.add(f"{entity}/{key}")
+
+    def remove(self, entity: str, key: str) -> None:
+        if self.has(entity, key):
+            self._rows.delete(f"{self._prefix}{entity}/{key}")
+            self._names.remove(f"{entity}/{key}")
+
+
+def is_made_anew(theirs: Link, ours: Link) -> bool:
+    """Return whether the site has a row that the hub has removed there, and knows nothing of that removal."""
+    return ours.is_removed and theirs.claims_row and EXISTS not in theirs.written
+
+
+def is_unlogged(link: Link) -> bool:
+    """Return whether a comparison has found the row.  One that a log shows may be another row with the same key."""
+    return EXISTS not in link.edits or link.edits[EXISTS].time <= INITIAL
+
+
+def as_finding(theirs: Link, ours: Link, id: str) -> Link:
+    """Return the office's link, in which the site's row is no edit."""
+    gaps.note_finding(ours, {EXISTS: False} | theirs.known, theirs.version, id, True, True)
+    ours.unmerged, ours.synced = id, theirs.synced
+    return ours
+
+
+def blank_record(record: bytes | None, name: str, link: Link) -> bytes:
+    """Return what the site needs of a record to await the answer and remove its row.  The values are its own."""
+    merged = read_merged(record)
+    values = {field: link.known[field] for field in fields_of(link.known)}
+    blank = Merged(merged.version, merged.time, exists=True, values=values)
+    blank.conflicts, blank.inputs, blank.deleted_at = merged.conflicts, merged.inputs, merged.deleted_at
+    blank.winners, blank.taken = merged.winners, {name: (merged.taken or {}).get(name, {})}
+    return blank.pack()
