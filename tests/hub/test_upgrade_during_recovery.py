@@ -127,7 +127,7 @@ def lose_log_with_edits(sites):
 def test_after_the_loss_of_a_log(sites):
     work_and_stop(sites)
     lose_log_with_edits(sites)
-    for question in sites.upgrade_with_questions("deletions", "manual"):
+    for question in sites.upgrade_with_questions("deletions", "manual", afterwards=("held", "manual")):
         sites.answer(question, "branch")
     sites.recover_to(VISITS[:5], desk="red", lamp="blue")
 
