@@ -8,6 +8,7 @@ from crdtsync.errors import Denied, JoinError
 from crdtsync.node.node import Node
 from tests.hub.helpers import until
 from tests.hub.invitations.office import Office
+from tests.hub.relay.scanning import has_text
 from tests.hub.whole_databases.databases import SQLite, has, status_of
 
 pytestmark = pytest.mark.long
@@ -16,7 +17,7 @@ OURS, THEIRS = "qzv81xk4@leeds.example", "j7wp30dy@york.example"
 
 
 def files_with(folder, text):
-    return [file.name for file in folder.rglob("*") if file.is_file() and text.encode() in file.read_bytes()]
+    return [file.name for file in folder.rglob("*") if file.is_file() and has_text(file.read_bytes(), text)]
 
 
 def test_no_file_has_a_foreign_row_nor_one_that_has_left(tmp_path):
