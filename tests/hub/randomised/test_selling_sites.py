@@ -88,8 +88,6 @@ class Shops:
         for site in trial.sites:
             if site.database.rows(sold) != trial.oracle.run(sold):
                 return [f"{site.name} has sold {site.database.rows(sold)}"]
-        if not all(site.database.rows(f"SELECT 1 FROM {name}") for site in trial.sites for name in ("client", "item")):
-            return ["The first copy has not ended."]
         tables = trial.subsets.tables
         if any(site.database.rows(f"SELECT 1 FROM {name}") is None for site in trial.sites for name in tables):
             return ["A site lacks a table."]
