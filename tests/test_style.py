@@ -106,7 +106,8 @@ ARROWS = {
     "devtools.sim": DATATYPES
     | {"handles", "replication", "storage", "transport.wire", "transport.base", "transport.field_codecs"},
     "devtools.hub_sim": PUBLIC | {"hub", "testing", "backup", "storage", "replication", "transport"},
-    "devtools.bench": PUBLIC | {"listener", "storage", "hub"},  # measures the store alone, too
+    # It measures the store alone too, and runs many invited sites in one process.
+    "devtools.bench": PUBLIC | {"listener", "storage", "hub", "daemon", "security.invitations"},
     "doctor": PUBLIC | {"daemon", "storage", "transport", "web.settings"},
     "__main__": {"cli"},
 }

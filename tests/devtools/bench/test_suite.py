@@ -79,6 +79,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "W1": ["≤ 1 trips"] * 2, "W2": ["≤ 30 trips"] * 2, "W3": ["≤ 40 trips"] * 2, "W4": ["≤ 400 trips"] * 2,
         "W5": ["≤ 5 MB"] * 2, "W6": ["≤ 3 connections"] * 2,
         "W7": ["≤ 100 ms"], "W8": ["≤ 1 of the peer"], "W9": ["≤ 10 MB"],
+        "W10": ["≤ 1.1 of the peer"], "W11": ["≤ 1.2 of the peer"],
         "S11": ["≥ 1.2 of the peer", "≤ 1.5 of the peer"],
         "R1": ["≥ 1 of the peer"] * 5, "R2": ["≥ 0.8 of the peer"] * 5, "R3": ["≥ 0.7 of the peer"] * 2,
         "H11": ["≥ 1.8 of the peer", "≥ 1.8 of the peer"], "H24": ["≤ 1.5"], "H25": ["≤ 2"],
@@ -172,7 +173,7 @@ def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypa
     assert [name for name in before | after if before.get(name) != after.get(name)] == ["hub-tables-suite.json"]
     page = (root / publish.PAGE).read_text()
     assert "The results come from 2 separate runs, of commits abc, def." in page
-    assert re.search(r"2020-01-01 at 10:00 UTC measured C1, .* H4, H7, .* S12, .* W9\. .* commit abc\.", page)
+    assert re.search(r"2020-01-01 at 10:00 UTC measured C1, .* H4, H7, .* S12, .* W11\. .* commit abc\.", page)
     assert re.search(r" measured H5, H6, H8, H9, H10, H11, H17\. .* commit def\.", page)
 
 

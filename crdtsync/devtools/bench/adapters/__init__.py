@@ -101,6 +101,8 @@ ADAPTERS = {
     "hub-shop-restored": ("crdtsync.devtools.bench.adapters.shop_restores", "RestoredHub"),
     "hub-shop-sites": ("crdtsync.devtools.bench.adapters.shop_sites", "ShopSites"),
     "hub-shop-sites-ranges": ("crdtsync.devtools.bench.adapters.shop_sites", "ShopSitesWithRanges"),
+    "hub-branches": ("crdtsync.devtools.bench.adapters.branches", "Branches"),
+    "hub-branches-10x": ("crdtsync.devtools.bench.adapters.branches", "TenTimesTheBranches"),
     "hub-far-postgres": ("crdtsync.devtools.bench.adapters.far_sites", "FarPostgres"),
     "hub-far-mariadb": ("crdtsync.devtools.bench.adapters.far_sites", "FarMariaDB"),
     "hub-banks": ("crdtsync.devtools.bench.adapters.bank_sites", "HubBanks"),

@@ -54,6 +54,7 @@ DRIVERS = {
     "hub_shop_changes": "crdtsync.devtools.bench.drivers.hub_shop_changes",
     "hub_recovery": "crdtsync.devtools.bench.drivers.hub_recovery",
     "hub_balances": "crdtsync.devtools.bench.drivers.hub_balances",
+    "hub_branches": "crdtsync.devtools.bench.drivers.hub_branches",
     "hub_busy_sites": "crdtsync.devtools.bench.drivers.hub_busy_sites",
     "hub_sites": "crdtsync.devtools.bench.drivers.hub_sites",
     "hub_far_rentals": "crdtsync.devtools.bench.drivers.hub_far_rentals",
