@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import heapq
+import itertools
+import math
 import random
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,6 +15,7 @@ from crdtsync.support.clock import Clock
 
 EPOCH = 1_800_000_000.0  # the time at which a run begins, in seconds since 1970
 READ_SECONDS = 2e-6  # pass with each look at the clock, so that no two moments are equal
+TIMERS_PER_TASK = 8  # beyond, those of the tasks that were woken early are cleared out
 STEP_SECONDS = 2e-4  # a step takes up to this long, so that time passes even while tasks are busy
 
 
@@ -49,6 +53,11 @@ class VirtualTime:
         self.running: list[Task] = []  # those that are within a step, the outermost first
         self._random = random.Random(seed)
         self._due: dict[Task, float] = {}
+        self._numbers: dict[Task, int] = {}  # in the order of their starts
+        self._count = itertools.count()
+        self._timers: list[tuple[float, int, Task]] = []  # a heap.  An entry counts only if `_due` has its time
+        self._ready: set[Task] = set()  # their time has come
+        self._suspended: dict[Clock, list[Task]] = {}  # and those of their tasks whose time has come since
         self._slept = 0.0  # s for which the current step would have blocked
 
     def clock(self, skew: float = 0) -> VirtualClock:
@@ -56,11 +65,29 @@ class VirtualTime:
         return VirtualClock(self, self._random.getrandbits(64), skew)
 
     def start(self, task: Task) -> None:
-        self._due[task] = self.now
+        if task not in self._due:
+            self._numbers[task] = next(self._count)
+        self._set_due(task, self.now)
+
+    def _set_due(self, task: Task, at: float) -> None:
+        self._due[task] = at
+        self._ready.discard(task)
+        if at < math.inf:
+            heapq.heappush(self._timers, (at, next(self._count), task))
+        if len(self._timers) > TIMERS_PER_TASK * len(self._due):
+            self._timers = sorted(each for each in self._timers if self._due.get(each[2]) == each[0])
 
     def wake(self, task: Task) -> None:
-        if task in self._due:
-            self._due[task] = min(self._due[task], self.now)
+        if self._due.get(task, 0) > self.now:
+            self._set_due(task, self.now)
+
+    def suspend(self, clock: Clock) -> None:
+        """Give a machine's tasks no step until `resume`.  Unlike `may_step`, that costs nothing meanwhile."""
+        self._suspended[clock] = [task for task in self._ready if task.clock is clock]
+        self._ready.difference_update(self._suspended[clock])
+
+    def resume(self, clock: Clock) -> None:
+        self._ready.update(task for task in self._suspended.pop(clock) if self._due.get(task, math.inf) <= self.now)
 
     def join(self, task: Task, timeout: float) -> None:
         self.run_until(lambda: task.has_ended, timeout)
@@ -75,6 +102,8 @@ class VirtualTime:
     def remove(self, task: Task) -> None:
         """End a task that is not within a step."""
         if self._due.pop(task, None) is not None:
+            self._ready.discard(task)
+            del self._numbers[task]
             with suppress(Closed):  # from a `finally` block that calls the dead node
                 task.abandon()
 
@@ -103,23 +132,36 @@ class VirtualTime:
 
     def _advance(self, deadline: float) -> None:
         if not self.step():
-            now = self.now
-            self.now = max(now, min([at for at in self._due.values() if now < at < deadline], default=deadline))
+            self._take_timers()
+            self.now = max(self.now, min(self._timers[0][0] if self._timers else deadline, deadline))
+
+    def _take_timers(self) -> None:
+        """Make the tasks ready whose time has come.  The first timer that is left then counts."""
+        timers = self._timers
+        while timers and (timers[0][0] <= self.now or self._due.get(timers[0][2]) != timers[0][0]):
+            at, _, task = heapq.heappop(timers)
+            if self._due.get(task) != at:
+                continue
+            if task.clock in self._suspended:
+                self._suspended[task.clock].append(task)
+            else:
+                self._ready.add(task)
 
     def step(self) -> bool:
         """Step one of the tasks that are due, if there is any.
 
         A connector may call it too.  The other lanes then work while its call is under way, as their threads would.
         """
-        now = self.now
-        if not (due := [task for task, at in self._due.items() if at <= now]):
+        self._take_timers()
+        if not (due := sorted(self._ready, key=self._numbers.__getitem__)):
             return False
         busy = {(task.clock, task.lane) for task in self.running}
         due = [task for task in due if (task.clock, task.lane) not in busy and (task.has_ended or self.may_step(task))]
         if not due:
             return False
         task = self._random.choice(due)
-        self._due[task], slept_before, self._slept = float("inf"), self._slept, 0
+        self._set_due(task, math.inf)
+        slept_before, self._slept = self._slept, 0
         self.running.append(task)
         seconds = None
         try:
@@ -131,6 +173,6 @@ class VirtualTime:
             if seconds is None or task.has_ended:
                 self.remove(task)
             else:
-                self._due[task] = min(self._due[task], self.now + self._slept + seconds)
+                self._set_due(task, min(self._due[task], self.now + self._slept + seconds))
             self._slept = slept_before
         return True
