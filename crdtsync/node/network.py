@@ -98,6 +98,7 @@ class Network:
         self._loop = machine.engine_loop(self._transport, self._store)
         self._engine: Engine | None = None
         self._snapshot: dict[str, Any] = {}  # the engine's part of the last status
+        self._absences: dict[str, float | None] | None = None  # the engine's last answer
         self._snapshot_at = 0.0  # its monotonic time
         self._logged_at: dict[tuple[str, str], float] = {}  # (host, kind of refusal) -> when it was last logged
         self._logged_outdated: set[str] = set()  # the texts, each of which names a node that needs an upgrade
@@ -417,6 +418,15 @@ class Network:
         members = self._store.identity.members()
         own = of_dropped_ends(self._store.node, self._store.dropped_ends()) + of_rights(self._local.escrow.stranded())
         return node_warnings(self._store.node, self.state, members, self._refused_peers, self.tls) + own
+
+    def absences(self, timeout: float) -> dict[str, float | None]:
+        """See `Node.absences`. A busy engine is treated as in `status`."""
+        try:
+            self._absences = {} if self._config.is_edge else self._call(lambda engine, *_: engine.absences(), timeout)
+        except WaitTimeout as error:
+            if self._absences is None:
+                raise self._local.refused(error) from None
+        return dict(self._absences or {})
 
     def ended(self) -> bool:
         """Return whether the engine thread has ended unexpectedly."""

@@ -412,6 +412,13 @@ class Node(TypedAccessors, BulkCalls):
         """
         return [] if self._network is None else self._network.warnings()
 
+    def absences(self) -> dict[str, float | None]:
+        """Return the seconds for which each other member and edge node has been out of reach, or None while it is not.
+
+        It costs far less than `status`, and raises the same. It is empty on an edge node, which has `online` instead.
+        """
+        return self._net().absences(STATUS_TIMEOUT)
+
     # -- offline use
 
     @property

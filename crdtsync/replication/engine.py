@@ -447,6 +447,14 @@ class Engine:
         """Return whether `token_lost` is true for any of these buckets."""
         return any(self.token_lost(bucket, clock) for bucket, clock in clocks.items())
 
+    def absences(self) -> dict[str, float | None]:
+        """Return the `absent` of the other members in the status, and the same for the edge nodes."""
+        store, indirect = self.ctx.store, self.ctx.intermediaries()
+        members = {name for name, each in store.identity.members().items() if each.state == MEMBER}
+        found = {name: self.auto_eviction.status(name, is_reached=name in indirect)["absent"] for name in members}
+        found.pop(store.node, None)
+        return self.edges.absences() | dict(sorted(found.items()))
+
     def status(self) -> dict[str, Any]:
         """Return the status report as plain values; see `status.snapshot`."""
         report = snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction, self.founding) | {

@@ -58,7 +58,7 @@ class Roles:
 
     def wanted(self, held: Set[str], *, is_able: bool = True, needs_majority: bool = True) -> set[str]:
         """The roles that this node should hold now.  That is none unless it `is_able`."""
-        now, beats = self._state.clock.monotonic(), dict(self._state.rows.items(state.HEARTBEATS))
+        now, beats = self._state.clock.monotonic(), self._state.rows.remembered(state.HEARTBEATS)
         self.highest_token = max((beat.get("token", 0) for beat in beats.values()), default=0)
         absent = absences(beats, self._me, self._state.clock.time())
         beats.pop(self._me, None)

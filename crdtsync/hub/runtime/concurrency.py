@@ -77,7 +77,7 @@ class Concurrency:
                 False, has_rivals=self._pipeline.committer.copies.is_forked()
             )  # as under an earlier file
             return
-        absent = {name for name, member in self._other_members().items() if member["absent"] is not None}
+        absent = {name for name, seconds in self._other_members().items() if seconds is not None}
         if branches and (me not in hubs or may_merge(branches, absent, members) or self._sites_apart_at == -math.inf):
             self._sites_apart_at = self._pipeline.clock.monotonic()
         hubs |= self._beats().keys() - set(branches.values())
@@ -96,7 +96,7 @@ class Concurrency:
         ]
 
     def _is_any_absent(self) -> bool:
-        return any(member["absent"] is not None for member in self._other_members().values())
+        return any(seconds is not None for seconds in self._other_members().values())
 
     def remove_copies(self, now: float) -> None:
         pipeline, members = self._pipeline, self._other_members()
@@ -123,10 +123,9 @@ class Concurrency:
         return False
 
     def _beats(self) -> Beats:
-        return dict(self._store.rows.items(state.HEARTBEATS))
+        return self._store.rows.remembered(state.HEARTBEATS)
 
-    def _other_members(self) -> dict[str, dict[str, Any]]:
-        members = self._store.node.status(count_lag=False)["members"]
-        return {
-            name: each for name, each in members.items() if each["state"] == "member" and name != self._store.writer
-        }
+    def _other_members(self) -> dict[str, float | None]:
+        """Return the seconds for which each has been out of reach, or None."""
+        members, absences = self._store.node.members(), self._store.node.absences()
+        return {name: absences[name] for name in members.keys() & absences.keys() if members[name]["state"] == "member"}

@@ -37,7 +37,8 @@ class HeartbeatWriter:
 
     def write(self, beat: Beat, config: HubConfig, *, is_alone: bool) -> None:
         """Complete the heartbeat, and store it if that is due.  `is_alone`: no other hub depends on it."""
-        others = {node: each for node, each in self._store.rows.items(state.HEARTBEATS) if node != self._me}
+        others = self._store.rows.remembered(state.HEARTBEATS)
+        others.pop(self._me, None)
         pace = 0 if is_alone else self._pace(config)
         seen = {} if pace else {node: each["time"] for node, each in others.items()}
         beat = beat | {"seen": seen, "rests": pace * REST_SECONDS, "absent": self._find_absent(beat, others)}

@@ -11,16 +11,15 @@ from crdtsync.hub.store.state import State
 
 def absences(store: State) -> dict[str, float | None]:
     """Return by node the seconds for which it has been out of reach, or None while it is in reach."""
-    status = store.node.status(count_lag=False)
-    members = {name: each["absent"] for name, each in status["members"].items() if each["state"] == "member"}
-    members.pop(store.writer, None)
-    if status["edge"] is not None:  # through any node of the office, a site reaches all of them
-        seconds = store.node.staleness(store.name) or status["up_seconds"]
-        return dict.fromkeys(members, None if status["edge"]["online"] else seconds)
-    leases = status["edges"]["nodes"] if status["edges"] else {}
-    edges = {name: None if each["online"] else each["offline_for"] for name, each in leases.items()}
-    joined = (name for name, site in store.rows.items(sites.SITES) if site["state"] == "joined")
-    found = {name: edges.get(name, math.inf) for name in joined} | members
+    node = store.node
+    members = [name for name, each in node.members().items() if each["state"] == "member" and name != store.writer]
+    if node.config.is_edge:  # through any node of the office, a site reaches all of them
+        if node.online:
+            return dict.fromkeys(members)
+        return dict.fromkeys(members, node.staleness(store.name) or node.status(count_lag=False)["up_seconds"])
+    known = node.absences()
+    joined = (name for name, site in store.rows.remembered(sites.SITES).items() if site["state"] == "joined")
+    found = {name: known.get(name, math.inf) for name in (*joined, *members)}
     for beat in filter(None, (store.rows.get(state.HEARTBEATS + name) for name in members)):
         if store.clock.time() - beat["time"] < silence_allowed(beat):
             found |= dict.fromkeys(found.keys() & beat.get("serves", ()))
@@ -29,5 +28,6 @@ def absences(store: State) -> dict[str, float | None]:
 
 def served(store: State) -> list[str]:
     """Return the edge nodes that are connected to this node."""
-    edges = store.node.status(count_lag=False)["edges"]
-    return [name for name, each in edges["nodes"].items() if each["online"]] if edges else []
+    members = store.node.members()
+    in_reach = (name for name, seconds in store.node.absences().items() if seconds is None)
+    return sorted(name for name in in_reach if members.get(name, {}).get("state") != "member")

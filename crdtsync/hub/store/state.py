@@ -175,6 +175,7 @@ class Rows:
 
     def __init__(self, bucket: Bucket, clock: Clock = SYSTEM_CLOCK) -> None:
         self.bucket, self.clock = bucket, clock
+        self._decoded: dict[str, dict[bytes, Any]] = {}  # by prefix, the last values of `remembered` by their bytes
 
     def get(self, key: str, default: Any = None) -> Any:
         packed = self.bucket.lwwregister(key).value
@@ -225,6 +226,13 @@ class Rows:
         """(key without the prefix, value) in key order."""
         for item in self.bucket.items(prefix):
             yield item.key[len(prefix) :], unpack_row(item.value)
+
+    def remembered(self, prefix: str) -> dict[str, Any]:
+        """Like `items`, but decodes only the rows that have changed since the last call.  Do not alter the values."""
+        rows, before = list(self.bucket.items(prefix)), self._decoded.get(prefix, {})
+        values = {row.value: before[row.value] if row.value in before else unpack_row(row.value) for row in rows}
+        self._decoded[prefix] = values
+        return {row.key[len(prefix) :]: values[row.value] for row in rows}
 
 
 class State:

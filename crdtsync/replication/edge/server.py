@@ -405,6 +405,14 @@ class EdgeServer:
         unsent = self.ctx.store.buckets.lacks(bucket, device.session.reports.of(bucket).clock)
         return actor == device.actor or actor in unsent
 
+    def absences(self) -> dict[str, float | None]:
+        """Return for each edge node with a lease the seconds since its link has ended, or None while it is linked."""
+        leases = self.leases.table.items()
+        return {name: None if name in self.named else self._offline_for(lease) for name, lease in leases}
+
+    def _offline_for(self, lease: Lease) -> float:
+        return max(self.ctx.wall_ms + lease.length_ms - lease.expires_ms, 0) / 1000 if lease.expires_ms else 0.0
+
     def status(self) -> dict[str, Any]:
         """Return the leases as plain values."""
         wall_ms, behind = self.ctx.wall_ms, self.leases.behind()
@@ -412,7 +420,7 @@ class EdgeServer:
             name: {
                 "online": name in self.named, "buckets": list(lease.patterns), "role": lease.role,
                 "expires_in": max(lease.expires_ms - wall_ms if lease.expires_ms else lease.length_ms, 0) / 1000,
-                "offline_for": max(wall_ms + lease.length_ms - lease.expires_ms, 0) / 1000 if lease.expires_ms else 0.0,
+                "offline_for": self._offline_for(lease),
                 "delays_collection": behind.get(name, []), "rescue_files": lease.rescue_files,
                 "skew": self.named[name].session.skew if name in self.named else None,
             }

@@ -33,7 +33,7 @@ HANDLES = {
 # What has no row, because Redis has no single call that does its work.
 STREAMS = {"consumer", "consumers", "delete_consumer", "index", "live", "stream", "watch", "start_watcher"}
 REPLICATION = {
-    "answer", "attach", "boundedcounter.reclaim", "call", "clock", "detach", "digest", "evict", "forget",
+    "absences", "answer", "attach", "boundedcounter.reclaim", "call", "clock", "detach", "digest", "evict", "forget",
     "hold_replication", "holders", "join", "leave", "members", "online", "pending", "rescue", "revoke", "session",
     "set_buckets", "staleness", "sync_now", "token", "unsent", "wait_for",
 }  # fmt: skip
