@@ -989,6 +989,11 @@ class HubConfig:
         """Return the flows of one resource of a system; see `Flow.link`."""
         return list(self._flows_by_link.get(link, ()))
 
+    def flows_beside(self, flow: Flow) -> list[Flow]:
+        """Return the flows that connect a flow's entity with its resource, which include itself."""
+        link = flow.link
+        return [each for each in self._flows_by_pair.get((flow.entity, flow.system), ()) if each.link == link]
+
     @cached_property
     def has_critical_flow(self) -> bool:
         return any(flow.tier == "critical" for flow in self.flows)
@@ -1010,9 +1015,13 @@ class HubConfig:
     def _flows_by_entity(self) -> dict[str, list[Flow]]:
         return grouped(self.flows, attrgetter("entity"))
 
+    @cached_property
+    def _flows_by_pair(self) -> dict[tuple[str, str], list[Flow]]:
+        return grouped(self.flows, attrgetter("entity", "system"))
+
     def two_way(self, flow: Flow) -> bool:
         """Whether the hub both reads and writes the records that this flow is about."""
-        same = [f for f in self.flows_about(flow.entity) if f.link == flow.link and not f.movements]
+        same = [f for f in self.flows_beside(flow) if not f.movements]
         return any(f.inbound for f in same) and any(f.outbound for f in same)
 
     def has_personal_data(self, system: str) -> bool:

@@ -239,8 +239,8 @@ def _flows(config: HubConfig) -> Findings:
 
 def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
     fields = config.entities[flow.entity].fields
-    earlier = takewhile(lambda other: other is not flow, config.flows_about(flow.entity))
-    twins = [f for f in earlier if (f.link, bool(f.movements)) == (flow.link, bool(flow.movements))]
+    earlier = takewhile(lambda other: other is not flow, config.flows_beside(flow))
+    twins = [f for f in earlier if bool(f.movements) == bool(flow.movements)]
     if any((f.inbound and flow.inbound) or (f.outbound and flow.outbound and config.two_way(f)) for f in twins):
         yield keys, f"Another flow already connects {flow.entity} with {flow.link} in this direction. Merge the two."
     if flow.where and not flow.inbound and config.two_way(flow):

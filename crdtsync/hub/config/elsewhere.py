@@ -15,6 +15,8 @@ NOWHERE = "/dev/null/only-its-own-node-has-the-settings"
 _MYSQL = {"url": f"mysql://nobody@localhost/nothing?socket={NOWHERE}"}
 DATABASES = {"postgres": {"dsn": f"host={NOWHERE}"}, "mysql": _MYSQL, "mariadb": _MYSQL, "sqlite": {"path": NOWHERE}}
 
+_fields_of = cache(msgspec.structs.fields)  # which evaluates the annotations, and would do so for each site
+
 
 def with_stand_ins(table: dict[str, Any], settings: type[Table]) -> dict[str, Any]:
     """Return a system's table in a form that can be read.  A value with an unset variable is NOWHERE in it.
@@ -22,7 +24,7 @@ def with_stand_ins(table: dict[str, Any], settings: type[Table]) -> dict[str, An
     Such a text stays, since what a connector can do may depend on which keys it has.  Other types get their defaults.
     """
     table = table | DATABASES.get(str(table.get("type")), {})
-    for field in msgspec.structs.fields(settings):
+    for field in _fields_of(settings):
         if NOWHERE in str(value := table.get(field.encode_name)):
             try:
                 msgspec.convert(value, field.type, strict=False)

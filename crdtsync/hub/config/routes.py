@@ -74,7 +74,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         two_way = config.two_way(flow) and not flow.movements
         reader = readers[flow.entity, flow.link] if two_way else flow
         history = connector.coarse_versions or (two_way and not connector.marks_own_writes)
-        writers = [each for each in config.flows_about(flow.entity) if each.outbound and each.link == flow.link]
+        writers = [each for each in config.flows_beside(flow) if each.outbound]
         writer = writers[0] if two_way else flow
         policies, restriction = _policies(config, reader, history), _privacy_of(writer) if two_way else None
         routes[flow.name] = Route(

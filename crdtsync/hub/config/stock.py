@@ -43,7 +43,7 @@ def only_ledger(fields: dict[str, Field]) -> str:
 
 def stock_flows(config: HubConfig, flow: Flow) -> tuple[Flow, Flow] | None:
     """The flows that read and write a flow's resource, if that is like a shop: its levels change, and do not count."""
-    same = [f for f in config.flows_about(flow.entity) if f.link == flow.link and not f.movements]
+    same = [f for f in config.flows_beside(flow) if not f.movements]
     reader, writer = next((f for f in same if f.inbound), None), next((f for f in same if f.outbound), None)
     connector = connector_class(config.systems[flow.system].type)
     is_exact = connector.marks_own_writes and not connector.coarse_versions

@@ -57,7 +57,7 @@ def set_ranges(node: Node, config: HubConfig) -> None:
     retirement.refuse_what_was_removed(config, store)
     config = with_additions(config, store)
     for name in config.systems:
-        if _keeps_ids_apart(config, name) and reaches(config, name, store):
+        if reaches(config, name, store) and _keeps_ids_apart(config, name):
             with suppress(Unavailable, Busy):
                 _set_once(config, store, name)
 
