@@ -57,7 +57,7 @@ Rows = list[tuple[Any, ...]]
 
 
 class Branch:
-    """It joins as `crdtsync start --invite` does. `sold` has the order lines that it should have, as `SOLD` reads them."""
+    """It joins as `crdtsync start --invite` does. `sold` has its order lines, as `SOLD` should read them."""
 
     def __init__(self, folder: Path, number: int, token: str, line: Line) -> None:
         self.number, self.line, self._resources = number, line, ExitStack()

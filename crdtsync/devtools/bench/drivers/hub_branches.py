@@ -1,4 +1,4 @@
-"""What an office pays for a checkout, a price and a join, and what one branch's line carries, as the branches multiply."""
+"""What an office pays for a checkout and a join, and what one branch's line carries, as the branches multiply."""
 
 from __future__ import annotations
 
