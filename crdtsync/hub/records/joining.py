@@ -89,11 +89,9 @@ class Joining:
     def may_become(self, get: GetRow, new: Join | None) -> bool:
         """Return whether another node's `refresh` can have led to this."""
         unread, row = set(self._unread(get)), get(JOINS + self._entity)
-        if row is not None and not unread.isdisjoint((join := Join(*row)).flows):
-            return (
-                new is not None and new.since == join.since and {*join.flows} <= {*new.flows} <= unread | {*join.flows}
-            )
-        return new is None or {*new.flows} <= {each.flow.name for each in self.readers}
+        if row is None or unread.isdisjoint((join := Join(*row)).flows):
+            return new is None or {*new.flows} <= {each.flow.name for each in self.readers}
+        return new is not None and new.since == join.since and {*join.flows} <= {*new.flows} <= unread | {*join.flows}
 
     def has_unmerged_openings(self, store: State) -> bool:
         return next(store.bucket.keys(f"{OPENINGS}{self._entity}/"), None) is not None

@@ -2,13 +2,15 @@
 
 A refused link stays in the site's bucket, and so does its row in the site's database.  It is judged again when the site
 changes it, and when a record that was in its way enters the site's subset.  The rows that refer to a refused new row
-wait with it.
+wait with it.  A refused edit is dropped if its row leaves the site.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
+
+from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.joining import OPENINGS
@@ -108,7 +110,7 @@ class Links:
             return False
         is_linked = self._audiences.is_linked(self._system, entity)
         reach = self._audiences.reach(self._system, entity, to, {}) if is_linked else NO_REACH
-        return all(self._may_reach(*name) for name in reach.rows)
+        return not self._obstacles(reach.rows)
 
     def _may_reach(self, entity: str, key: str) -> bool:
         """The site has yet to get the record of a new member, or of a row that it has just entered."""
@@ -146,38 +148,47 @@ class Links:
         for (entity, prefix), some in grouped(names, lambda name: name[:2]).items():
             keys, site = [key for *_, key in some], self._copy.store
             rows = site.rows.packed(prefix, keys), self._hub.rows.packed(prefix, keys)
-            for key, packed, before in zip(keys, *rows, strict=True):
-                if packed == before:
-                    continue
-                theirs, ours = link_in(packed), link_in(before)  # which also shows that it is a link
-                if self._is_finding(entity, prefix, key, theirs, ours):
-                    self.stale.add(entity, key)
-                    link = stale.as_finding(theirs, ours, self._hub.clock.unique_id()).pack({})
-                    opening = f"{OPENINGS}{entity}/{state.digest(self.own(entity)[prefix].name, key)}"
-                    corrections |= {Row(False, prefix + key): link, Row(False, opening): None}
-                    yield (entity, prefix, key), _Offer(link, NO_REACH, set())
-                elif self.is_hidden(entity, key):
-                    yield (entity, prefix, key), _Offer(packed, NO_REACH, set())
-                elif theirs.claims_row:
-                    reach = self._reach(entity, key, theirs, ours)
-                    obstacles = {name for name in ((entity, key), *reach.rows) if not self._may_reach(*name)}
-                    yield (entity, prefix, key), _Offer(packed, reach, obstacles)
-                elif ours.may_exist or self._is_about_record(entity, prefix, key):
-                    yield (entity, prefix, key), _Offer(packed, NO_REACH, set())
-                elif packed is not None:
-                    corrections[Row(False, prefix + key)] = None
+            for key, theirs, ours in zip(keys, *rows, strict=True):
+                if theirs != ours and (offer := self._offer((entity, prefix, key), theirs, link_in(ours), corrections)):
+                    yield (entity, prefix, key), offer
+
+    def _offer(self, name: LinkName, packed: bytes | None, ours: Link, corrections: Writes) -> _Offer | None:
+        (entity, prefix, key), theirs = name, link_in(packed)  # which also shows that it is a link
+        row, reach = Row(False, prefix + key), NO_REACH
+        if self._is_finding(entity, prefix, key, theirs, ours):
+            self.stale.add(entity, key)
+            packed = corrections[row] = stale.as_finding(theirs, ours, self._hub.clock.unique_id()).pack({})
+            corrections[Row(False, f"{OPENINGS}{entity}/{state.digest(self.own(entity)[prefix].name, key)}")] = None
+        elif not self.is_hidden(entity, key):
+            reach = self._reach(entity, key, theirs, ours)
+            if theirs.claims_row:
+                return _Offer(packed, reach, self._obstacles([(entity, key), *reach.rows]))
+            if not (ours.may_exist or self._is_about_record(entity, prefix, key)):
+                corrections[row] = None
+                return None
+            if self._obstacles(reach.rows):  # nobody can correct a row that is gone
+                packed = corrections[row] = self._without_refused_edits(entity, key, theirs, ours).pack({})
+        return _Offer(packed, reach, set())
+
+    def _obstacles(self, records: Iterable[Name]) -> set[Name]:
+        return {name for name in records if not self._may_reach(*name)}
+
+    def _without_refused_edits(self, entity: str, key: str, theirs: Link, ours: Link) -> Link:
+        kept = replace(theirs, edits=ours.edits, found=None)
+        for field, edit in theirs.edits.items():
+            with_edit = replace(kept, edits=kept.edits | {field: edit})
+            if not self._obstacles(self._reach(entity, key, with_edit, ours).rows):
+                kept = with_edit
+        return kept
 
     def _is_finding(self, entity: str, prefix: str, key: str, theirs: Link, ours: Link) -> bool:
         """Return whether a link shows a stale row, of which the office takes no edits; see `stale.py`."""
         if self.is_hidden(entity, key):
-            return not theirs.edits.items() <= ours.edits.items() or not (
-                theirs.found is None or theirs.found.has_gone_back
-            )
+            return stale.may_change_record(theirs, ours)
         if self.stale.has(entity, key):  # the site may have written its link before it got the office's
             return theirs.claims_row and theirs.edits.get(EXISTS) != ours.edits.get(EXISTS)
-        if not (
-            stale.is_made_anew(theirs, ours) and is_live(Row(False, state.merged_prefix(entity) + key).read(self._hub))
-        ):
+        record = Row(False, state.merged_prefix(entity) + key)
+        if not (stale.is_made_anew(theirs, ours) and is_live(record.read(self._hub))):
             return False
         has_returned = self.is_refused(prefix, key) and self._audiences.has(self._system, entity, key)
         return has_returned or stale.is_unlogged(theirs)

@@ -48,6 +48,12 @@ def is_unlogged(link: Link) -> bool:
     return EXISTS not in link.edits or link.edits[EXISTS].time <= INITIAL
 
 
+def may_change_record(theirs: Link, ours: Link) -> bool:
+    """Return whether a link has anything that the merge would take without asking a person."""
+    has_trusted_finding = theirs.found is not None and not theirs.found.has_gone_back
+    return has_trusted_finding or not theirs.edits.items() <= ours.edits.items()
+
+
 def as_finding(theirs: Link, ours: Link, id: str) -> Link:
     """Return the office's link, in which the site's row is no edit."""
     gaps.note_finding(ours, {EXISTS: False} | theirs.known, theirs.version, id, True, True)

@@ -122,3 +122,16 @@ def test_a_branch_that_is_away_may_refer_to_a_row_that_has_moved_meanwhile(compa
     company.has(0, VISITS, [("v", "c1")])
     await_health(company)
     assert company.tills[1].rows(CUSTOMERS) == [("c1", 0)]
+
+
+@long
+def test_a_refused_edit_does_not_count_once_its_row_has_left_the_branch(company):
+    company.erp.run("INSERT INTO sale VALUES ('x', 'c2', 'private note')", "INSERT INTO visit VALUES ('v', 1, 'c2')")
+    company.has(1, VISITS, [("v", "c2")])
+    company.tills[1].run("UPDATE customer SET branch_id = 1, points = points + 5 WHERE code = 'c2'")
+    refusal(company)
+    company.tills[1].run("DELETE FROM visit")
+    company.has(0, CUSTOMERS, [("c1", 0), ("c2", 5)], seconds=120)
+    await_health(company)
+    assert company.erp.rows("SELECT branch_id FROM customer WHERE code = 'c2'") == [(2,)]
+    assert company.tills[1].rows(CUSTOMERS) == [("c1", 0)] and "private note" not in all_rows(company, 1)
