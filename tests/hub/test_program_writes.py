@@ -4,7 +4,7 @@ from contextvars import Context
 
 import pytest
 
-from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations import actions, status, views
 from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.stages.merge.races import RACES
 from tests.hub.clock import clock
@@ -23,8 +23,8 @@ def file(policy, nodes='nodes = ["node0"]'):
     return entity + system("erp", "Log", nodes) + flow("erp", "both")
 
 
-def conflicts(running, status):
-    return list(views.conflict_log(running.pipeline.state, status=status))
+def conflicts(running, state):
+    return list(views.conflict_log(running.pipeline.state, status=state))
 
 
 def ends_with(value, systems, *nodes):
@@ -172,3 +172,16 @@ def test_a_devices_earlier_write_reaches_the_policy(site, hub, systems, lease):
     till = site.edge(lease=lease)
     ends_with(12, systems, server, till)
     assert till.local.store.core.counters["replays"] == (lease == 1)
+
+
+def test_a_write_that_breaks_a_rule_is_taken_back_and_reported(hub, systems):
+    systems["erp"].put("1", n=10)
+    text = file('"lww"', nodes="").replace("fields.n", 'rules.positive = "n > `0`"\nfields.n', 1)
+    running = ready(hub(text))
+    node, store = running.node, running.pipeline.state
+    node.update_many({"item:1": {"n": -1}, "item:2": {"n": -2}, "item:3": {"n": 3}})
+    until(lambda: systems["erp"].get("3", "n") == 3 and "item:2" not in node)
+    assert (node.get("item:1")["n"], systems["erp"].get("1", "n"), systems["erp"].get("2")) == (10, 10, None)
+    reasons = {letter["key"]: letter["reason"] for letter in views.dead_letters(store)}
+    assert reasons.keys() == {"1", "2"} and "breaks the rule `positive`" in reasons["1"]
+    assert "breaks the rule `positive`" in str(status.status(store)["warnings"])

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.equality import equal, equal_fields
 from crdtsync.hub.mapping.fields import Fields
-from crdtsync.hub.mapping.validation import threshold
+from crdtsync.hub.mapping.validation import Validator, threshold
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.records.held_deletions import has_void_edits
 from crdtsync.hub.records.merged import NUMBER_OF_COPIES, WHOLE_RECORD, Decision, Former, Winner, is_parking_key
@@ -79,7 +79,7 @@ class Merger:
         flows = config.whole.flows_about(fields.entity.name)
         self._has_one_way_target = bool({flow.link for flow in flows} - {flow.link for flow in flows if flow.inbound})
         self._policies = Policies(specs)
-        self._service_edits = ServiceEdits(fields, self._policies, conflicts)
+        self._service_edits = ServiceEdits(fields, self._policies, conflicts, Validator(fields.entity, config.folder))
         self._ledgers = Ledgers(fields, routes, conflicts)
         self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())

@@ -11,9 +11,10 @@ from typing import Any
 
 from crdtsync.hub.kit.deep_values import is_text_of
 from crdtsync.hub.kit.equality import equal
-from crdtsync.hub.kit.json_null import EXACT_FORMS, parsed
+from crdtsync.hub.kit.json_null import EXACT_FORMS, as_none, parsed
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
@@ -25,6 +26,7 @@ from crdtsync.hub.stages.merge.policies import Policies
 from crdtsync.hub.stages.merge.races import Race, races_of
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, next_edit
+from crdtsync.hub.store.logs import dead_letters
 
 log = logging.getLogger("crdtsync.hub")
 CLOCK_TOLERANCE = 1.0  # seconds by which a write must precede a deletion to count as the earlier of the two
@@ -56,8 +58,8 @@ def restore_map(record: Record, stored: dict[str, Any]) -> None:
 
 
 class ServiceEdits:
-    def __init__(self, fields: Fields, policies: Policies, conflicts: Conflicts) -> None:
-        self._fields, self._policies, self._conflicts = fields, policies, conflicts
+    def __init__(self, fields: Fields, policies: Policies, conflicts: Conflicts, validator: Validator) -> None:
+        self._fields, self._policies, self._conflicts, self._validator = fields, policies, conflicts, validator
 
     def note(self, record: Record, editors: list[Editor], stored: dict[str, Any]) -> None:
         """Turn the differences between a record and its `stored` map into edits of the store."""
@@ -127,19 +129,33 @@ class ServiceEdits:
         values |= {name: None for name in merged.values if name not in stored and name not in ledgers}
         differing = {name: new for name, new in values.items() if not equal(merged.values.get(name), new)}
         changed = self._accepted(record, differing)
-        return changed if merged.exists else changed | {EXISTS: True}
+        return changed if merged.exists or (differing and not changed) else changed | {EXISTS: True}
 
     def _accepted(self, record: Record, values: dict[str, Any]) -> dict[str, Any]:
-        """A service's values in the fields' types.  One that does not fit is logged and overwritten."""
+        """A service's values in the fields' types.  One that does not fit is reported and overwritten."""
         accepted = {}
         for name, value in values.items():
             try:
                 accepted[name] = self._fields.stored_form(record.key, name, value, record.merged.values)
             except (Invalid, ValueError) as error:
-                log.warning("%s: the hub ignores a write through the API: %s", record.name, error)
-                if name in self._fields.personal:
-                    record.updates[name] = None  # it must not stay in clear text
+                self._refuse(record, [name], error)
+        if accepted and self._validator.needed:
+            try:
+                whole, sent = self._fields.unseal(record.merged.values | accepted), self._fields.unseal(accepted)
+                self._validator.check(as_none(whole), sent, self._conflicts.store.bucket.__contains__)
+            except (Invalid, ValueError) as error:
+                self._refuse(record, list(accepted), error)
+                return {}
         return accepted
+
+    def _refuse(self, record: Record, names: list[str], error: Exception) -> None:
+        log.warning("%s: the hub ignores a write through the API: %s", record.name, error)
+        reason = f"The hub has taken back a program's write of {', '.join(names)}. {error}"
+        about = {"entity": record.entity, "key": record.key, "reason": reason}
+        letter = dead_letters.letter("r" + state.digest(record.name)[:15], record.clock.time(), "report", STORE, None)
+        record.rows[state.DEAD_LETTERS + letter["id"]] = letter | about
+        for name in self._fields.personal.intersection(names):
+            record.updates[name] = None  # it must not stay in clear text
 
     def _is_merge_result(self, merged: Merged, editors: list[Editor], name: str, value: Any) -> bool:
         """Whether a value is the merge of the systems' edits: then another hub wrote it, during a partition."""
