@@ -167,6 +167,10 @@ class _Rules:
             if derived is not None and (others := sorted(set(derived.purposes) - set(own))):
                 reason = f"{name} is computed only from records with consent for {others[0]!r}, for another flow."
                 yield "purpose", f"{reason} Give {flow.name} that purpose too, or an entity of its own."
+        if own and entity.sql and (not flow.deletes or getattr(flow.options, "mode", "") == "history"):
+            reason = f"{flow.system} would keep what {entity.name} has computed from a person who withdraws consent."
+            key, remedy = ("mode", 'mode = "history"') if flow.deletes else ("deletes", "deletes = false")
+            yield key, f"{reason} Remove {remedy}."
         if restriction is not None:
             yield from self._partitions(entity, restriction)
             yield from self._two_way(flow, restriction) if self._config.two_way(flow) else ()

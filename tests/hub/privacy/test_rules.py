@@ -55,6 +55,7 @@ MISTAKES = {
         "person": f"{EMAIL}regions = {{ us = false }}", "crm": "pii = true", "region": "us", "way": "both",
     },
     "`placeholder` is for a text field": {"person": 'consent = "agreed"\nfields.name = { placeholder = "" }'},
+    "Remove deletes = false": {"more": DERIVED + flow("crm", "out", "deletes = false", "total")},
     "Give erp.total that purpose too": {"more": DERIVED + "".join(flow(s, "out", "", "total") for s in ("crm", "erp"))},
 }  # fmt: skip
 
