@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub.connector import Write
-from crdtsync.hub.operations import actions, verify
+from crdtsync.hub.operations import actions, letters, verify, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.stages.kept import pages
@@ -215,6 +215,16 @@ class TestStore:
         erp.run("DELETE FROM item")
         has(shop, ITEMS, [])
         assert "the row 3 is too large to keep" in caplog.text and "a cascade is too large to keep" in caplog.text
+
+    @pytest.mark.long
+    def test_a_first_copy_overwrites_no_row_that_is_too_large_to_save(self, start, shop):
+        shop.run("INSERT INTO item VALUES (1, 'own', NULL), (2, 'own', hex(randomblob(60000)))")
+        store = start(OVERWRITE, top="[hub.retention]\nchanges_bytes_max = 100_000").pipeline.state
+        has(shop, "SELECT name FROM item ORDER BY id", [("a",), ("own",), ("c",)])
+        (letter,) = views.dead_letters(store)
+        assert (letter["key"], "too large to save" in letter["reason"]) == ("2", True)
+        letters.replay(start(OVERWRITE).pipeline.state, [letter["id"]])
+        has(shop, "SELECT name FROM item ORDER BY id", [("a",), ("b",), ("c",)])
 
     @pytest.mark.long
     def test_a_write_that_fails_again_and_again_is_kept_once(self, start, erp, shop):

@@ -35,11 +35,17 @@ from crdtsync.hub.stages.gate.addresses import bare_name, holds_records
 from crdtsync.hub.stages.gate.equal_rows import EqualRows
 from crdtsync.hub.stages.gate.unread_edits import UnreadEdits
 from crdtsync.hub.stages.kept.keeper import Keeper
+from crdtsync.hub.stages.kept.pages import FOLLOWING
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory.decisions import holder_of
 from crdtsync.hub.store.links.edit import INITIAL
 from crdtsync.hub.store.logs import cursors, dead_letters, undo_log
 from crdtsync.hub.tasks.lifecycle import conditions
+
+TOO_LARGE = (
+    "The write would destroy a row or a cascade that is too large to save for an undo. Raise changes_bytes_max in "
+    "[hub.retention], or delete the row yourself. Then replay this letter."
+)
 
 Send = Callable[[list[Item]], list[Result]]
 
@@ -388,7 +394,9 @@ class Gate:
                     self._unread_edits.check(seen)
                 if self._equal_rows is not None:
                     self._equal_rows.check(seen)
-                self._keeper.keep(connector, cause, seen)
+                too_large = self._keeper.keep(connector, cause, seen)
+                if cause not in FOLLOWING:  # nobody has changed or deleted these records
+                    decisions.results |= dict.fromkeys(too_large, Result("rejected", TOO_LARGE))
         if decisions.claims or decisions.adopted:
             with self._pipeline.lock:
                 self._claims.drop(decisions.adopted)

@@ -55,23 +55,27 @@ class Keeper:
         self._recent: deque[_Recent] = deque(maxlen=RECENT_PAGES)
         self._reported: set[str] = set()  # the tables that the log has called unreadable
 
-    def keep(self, connector: Connector, cause: Cause, doomed: Doomed) -> None:
+    def keep(self, connector: Connector, cause: Cause, doomed: Doomed) -> set[str]:
         """Save rows that are about to be deleted or overwritten, with their cascades.
 
-        They are on disk when it returns, unless a source has reported their deletion.
+        They are on disk when it returns, unless a source has reported their deletion.  Returns the keys of those that
+        are too large, or whose cascades are.
         """
+        too_large: set[str] = set()
         for some in chunks(((write, row) for write, row in doomed if not write.erase), pages.PAGE_ROWS):
-            self._keep_page(connector, cause, some)
+            self._keep_page(connector, cause, some, too_large)
         if cause != "event":
             self._store.node.sync()
+        return too_large
 
-    def _keep_page(self, connector: Connector, cause: Cause, doomed: Doomed) -> None:
+    def _keep_page(self, connector: Connector, cause: Cause, doomed: Doomed, too_large: set[str]) -> None:
         packed = {write.key: _packed(write, row) for write, row in doomed}
         digests = {xxh3_128_intdigest(packed[write.key], sum(row.cascade.values())): write.key for write, row in doomed}
         left_out = self._repeated(digests)
         for key in (key for key, row in packed.items() if len(row) > min(ROW_BYTES_MAX, self._bytes_max)):
             log.warning("%s: the row %s is too large to keep, so an undo cannot put it back", self._flow.name, key)
             left_out.add(key)
+            too_large.add(key)
         entries = {w.key: Entry(w.key, w.deleted, w.version, {}) for w, _ in doomed if w.key not in left_out}
         if not entries:
             return
@@ -81,9 +85,10 @@ class Keeper:
         page = Page(self._id(cause), cause, *source, list(entries.values()), rows, [], [])
         deletions = [(write, row) for write, row in doomed if write.key in entries and write.deleted]
         if any(row.cascade for _, row in deletions) and connector.can("cascaded_rows"):
-            page.cascades = list(parts.of(self._cascades(connector, deletions, page, parts)))
+            page.cascades = list(parts.of(self._cascades(connector, deletions, page, parts, too_large)))
         name = pages.add(self._store, self._table, page, parts.in_pieces)
-        self._recent.append(_Recent(name, {digest: key for digest, key in digests.items() if key in entries}))
+        whole = entries.keys() - (() if cause in pages.FOLLOWING else too_large)  # the gate refuses the others again
+        self._recent.append(_Recent(name, {digest: key for digest, key in digests.items() if key in whole}))
         erasure.purge_new_page(self._store, self._pipeline.cipher, self._pipeline.lock, name, page)
 
     def _repeated(self, digests: dict[int, str]) -> set[str]:
@@ -108,19 +113,23 @@ class Keeper:
         self._ids[cause] = (id, self._pipeline.clock.time())
         return id
 
-    def _cascades(self, connector: Connector, doomed: Doomed, page: Page, parts: Parts) -> Iterator[bytes]:
-        """It counts them in the page's entries."""
+    def _cascades(
+        self, connector: Connector, doomed: Doomed, page: Page, parts: Parts, too_large: set[str]
+    ) -> Iterator[bytes]:
+        """It counts them in the page's entries, and adds the keys of the incomplete ones to `too_large`."""
         entries = {entry.key: entry for entry in page.entries}
         writes = [write for write, row in doomed if sum(row.cascade.values()) <= CASCADE_ROWS_MAX]
         writers = {route.flow.name: id for id, route in writers_by_table(self._pipeline.routes, page.system).items()}
         unseen = {table for _, row in doomed for table in row.cascade}
         cut = {table for _, row in doomed if sum(row.cascade.values()) > CASCADE_ROWS_MAX for table in row.cascade}
+        too_large.update({write.key for write, _ in doomed}.difference(write.key for write in writes))
         with suppress(NotImplementedError):
             for found in connector.cascaded_rows(self._flow, writes) if writes else ():
                 unseen.discard(found.table)
                 packed = codec.pack(cascaded := self._cascaded(found, writers))
                 if parts.size > self._bytes_max // 2 or len(packed) > min(ROW_BYTES_MAX, self._bytes_max):
                     cut.add(found.table)
+                    too_large.add(found.key)
                     continue
                 counts = entries[found.key].cascade
                 counts[found.table] = counts.get(found.table, 0) + found.count
