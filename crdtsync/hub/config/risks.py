@@ -23,7 +23,7 @@ def mistakes(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
         if key != "map" or connector_class(config.systems[flow.system].type).is_shop:
             yield key, message
     for name in _personal_parts_of_key(flow):
-        reason = f"`{name}` is personal data, but a key is never encrypted, and stays after `hub forget`."
+        reason = f"`{name}` is personal data, but a key is never encrypted."
         advice = "Choose another `key`, such as an id, or remove pii = true from the field."
         yield "key", f"{reason} {advice} If the hub has run with this flow, also give the entity a new name."
 

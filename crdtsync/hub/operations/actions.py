@@ -382,7 +382,7 @@ def _erase(store: State, hub: Description, entity: str, key: str, *, unknown: bo
     own = {"place": "store", "flow": "", "status": "erased" if erased else "pending"}
     read = [flow for flow in hub.readers(entity) if not any(flow.links == w.links and w.two_way for w in writers)]
     return [
-        own | {"detail": "The record, its sync state, conflicts, dead letters and event payloads. Its key stays."},
+        own | {"detail": "The record, its sync state, conflicts, dead letters and event payloads. Its key goes later."},
         *targets(),
         *(_place(flow, "manual", "The hub only reads this system. Erase the record there.") for flow in read),
         *histories,

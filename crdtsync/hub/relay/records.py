@@ -30,6 +30,7 @@ from crdtsync.hub.relay.links import Links, is_live, link_in
 from crdtsync.hub.rules.subsets.graph import Name
 from crdtsync.hub.rules.subsets.rows import is_edited
 from crdtsync.hub.store import sites, state
+from crdtsync.hub.store.hidden_keys import HIDDEN, Summary, hidden_name
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.boundaries import Stamp
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
@@ -129,7 +130,13 @@ class Records:
             self._drop(entity, found, outcome)
 
     def _is_deleted(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
-        if is_needed or found.copy is not None or any(found.links.values()):
+        prefix = state.merged_prefix(entity)
+        has_row = any(link_in(row).may_exist for row in self._taken_links(found))
+        if found.copy is not None and not has_row and prefix + found.key not in self._hub.bucket:  # its key is hidden
+            self._drop(entity, found, outcome)
+            outcome.writes[Row(False, hidden_name(prefix + found.key))] = found.record
+            outcome.writes[Row(False, HIDDEN + prefix)] = codec.pack(Summary())
+        elif is_needed or found.copy is not None or any(found.links.values()):
             self._put(entity, found, logged, None, outcome)
         outcome.followed[found.key] = self._awaits_merge(entity, found, found.record)
 

@@ -4,6 +4,7 @@
 |------------------|------------------------------------------------------------------|
 | `state`          | the keys of all rows, and access to them                         |
 | `long_names`     | abbreviates the names that are too long for the store            |
+| `hidden_keys`    | keeps an erased record's row without its key                     |
 | `pieces`, `pii`  | large values, and the encryption of personal fields              |
 | `links`          | the sync state of one record in one system                       |
 | `inventory`      | what the hub has put into outside systems, and has decided there |

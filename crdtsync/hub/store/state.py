@@ -18,6 +18,7 @@ from crdtsync.config import SITE_BUCKETS, site_buckets
 from crdtsync.errors import BucketLoading, BucketNotHeld, ConfigError
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.store.hidden_keys import with_hidden
 from crdtsync.hub.store.long_names import LongNames
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
@@ -190,8 +191,10 @@ class Rows:
         """Many rows, still packed.  Threads that read them one by one would take turns at the store's lock for each."""
         names = [prefix + key for key in keys]
         if len(names) < 2:  # a handle is faster
-            return [self.bucket.lwwregister(name).value for name in names]
-        return self.bucket.read_list(names, type="lwwregister")
+            rows = [self.bucket.lwwregister(name).value for name in names]
+        else:
+            rows = self.bucket.read_list(names, type="lwwregister")
+        return with_hidden(self.bucket, prefix, names, rows) if prefix.endswith("/m/") and None in rows else rows
 
     def put(self, key: str, value: Any) -> None:
         self.bucket.lwwregister(key).set(codec.pack(value))

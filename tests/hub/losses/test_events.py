@@ -155,7 +155,7 @@ def test_the_check_refuses_a_key_that_is_personal_data(tmp_path, keys, is_refuse
     system = f'[systems.erp]\ntype = "{Database.TYPE}"'
     file.write_text(f'hub.pii_key = "{"A" * 43}="\n{entity}\n{system}{flow("erp", "in", keys)}')
     errors = [each["message"] for each in check(file, connect=False) if each["level"] == "error"]
-    assert ["stays after `hub forget`" in each for each in errors] == [True] * is_refused
+    assert ["a key is never encrypted" in each for each in errors] == [True] * is_refused
 
 
 def test_a_hub_that_has_run_with_a_personal_key_goes_on_under_a_new_name(site, monkeypatch):

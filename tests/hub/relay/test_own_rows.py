@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.operations import actions, views
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.relay.copy import Row
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.logs import purges, queues
@@ -165,6 +166,20 @@ def test_an_erasure_reaches_the_branch_and_a_large_value_goes_with_its_row(compa
     company.has(2, CUSTOMERS, [("c2", 0)])
     until(lambda: purges.outcome(company.store)[0] == "erased", 60, every=1)
     assert "secret-1@" not in all_rows(company, 2)
+
+
+@long
+@pytest.mark.parametrize("is_two_way", [True, False])
+def test_an_erased_key_leaves_the_branchs_node_too(company, tmp_path, is_two_way):
+    company = company(is_two_way=is_two_way)
+    company.office.stop()
+    with (tmp_path / "hub.toml").open("a") as file:
+        file.write("\n[hub.retention]\nchanges = 20\nevents = 20\n")
+    company.start_office()
+    actions.forget(company.store, "customer", "c1")
+    company.has(1, CUSTOMERS, [])
+    until(lambda: "c1'" not in all_rows(company, 1), 200, every=10)
+    assert load_published(company.hubs[1].pipeline.state, "customer", ["c1"])[0].erased
 
 
 @long

@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.operations import actions
+from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
@@ -94,6 +95,16 @@ def test_a_new_copy_waits_until_the_source_has_deleted_a_forgotten_record(site, 
     has(target, "SELECT id, place FROM item ORDER BY place", [(1, 1), (1, 2)])
     ends_well(site)
     assert not rows(site.running, state.CLOSED_CONFLICTS)
+
+
+def test_a_new_copy_also_waits_once_the_hub_has_only_the_digest_of_a_forgotten_key(site):
+    source, target = with_forgotten_record(site, SQLITE)
+    site.file.write_text(site.file.read_text() + "\n[hub.retention]\nchanges = 20\n")
+    site.start()
+    until(lambda: list(record_keys(site.running.pipeline.state, "item")) == ["1"], 60, every=1)
+    rebuild(source, "item", "n int, id int, PRIMARY KEY (id, n)", "n, id")
+    site.warns("may still have: 1. The hub can no longer find them")
+    assert target.run("SELECT * FROM item") == [(1, 7)]
 
 
 def test_a_backfill_ends_the_wait_if_the_forgotten_keys_are_gone(site):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from operator import itemgetter
 from typing import Any
@@ -13,6 +14,7 @@ from crdtsync.hub.config.mirrors import may_be_mirror
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.rules.extension import extension_of
+from crdtsync.hub.runtime.upkeep.erased_keys import hide_erased_keys
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Job, Worker
 from crdtsync.hub.stages.kept import jobs, pages
@@ -47,6 +49,7 @@ class Retainer:
             self._metrics: min(keep.metrics / 10, 3600),
             self._conflicts: min(keep.conflicts / 10, 3600),
             self._movements: min(keep.movements / 10, 6 * 3600),
+            partial(hide_erased_keys, pipeline): min(keep.changes / 10, 6 * 3600),
         }
         self._due = dict.fromkeys(self._intervals, 0.0)
         self._swept_ends: list[tuple[str, str, SegmentEnd]] = []

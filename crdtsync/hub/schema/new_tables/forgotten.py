@@ -20,6 +20,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.holds import load_holds
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.hidden_keys import Summary, summary_of
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 1000
@@ -35,10 +36,12 @@ class ForgottenRows:
         backfill_at = self._store.rows.get(state.BACKFILL_REQUESTS + reader.name, 0)
         if erased_at is None or backfill_at > max(erased_at, load_holds(self._store, reader.system).changed_at):
             return ""
-        count = self._count_in_source(reader, table)
+        summary = summary_of(self._store.bucket, state.merged_prefix(reader.entity)) or Summary()
+        hidden = summary.in_sources.get(state.link_prefix(reader.entity, reader.link), 0)
+        count = None if hidden else self._count_in_source(reader, table)
         advice = "Delete them there. To copy them all the same, run"
         if count is None:
-            count = sum(1 for _ in self._keys(reader))
+            count = hidden + sum(1 for _ in self._keys(reader))
             advice = "The hub can no longer find them by their keys. Delete them there, and then run"
         if not count:
             return ""
