@@ -138,6 +138,8 @@ class Records:
             outcome.writes[Row(False, HIDDEN + prefix)] = codec.pack(Summary())
         elif is_needed or found.copy is not None or any(found.links.values()):
             self._put(entity, found, logged, None, outcome)
+        elif read_published(found.record).erased:  # the erasure has assumed a row there, and would wait for it to go
+            self._hub.rows.delete_all(each + found.key for each in found.links)
         outcome.followed[found.key] = self._awaits_merge(entity, found, found.record)
 
     def _is_outside(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:

@@ -176,7 +176,7 @@ def test_an_erased_key_leaves_the_branchs_node_too(company, tmp_path, is_two_way
     with (tmp_path / "hub.toml").open("a") as file:
         file.write("\n[hub.retention]\nchanges = 20\nevents = 20\n")
     company.start_office()
-    actions.forget(company.store, "customer", "c1")
+    assert "pending" not in {row["status"] for row in actions.forget(company.store, "customer", "c1")[1:]}
     company.has(1, CUSTOMERS, [])
     until(lambda: "c1'" not in all_rows(company, 1), 200, every=10)
     assert load_published(company.hubs[1].pipeline.state, "customer", ["c1"])[0].erased
