@@ -316,6 +316,19 @@ def test_an_edit_just_after_the_copys_conversion_is_not_taken_back(start):
     assert not trial.dead_letters()
 
 
+def test_a_two_way_table_is_copied_again_under_another_unique_index(start):
+    trial = start(
+        "CREATE TABLE part (code int NOT NULL, tag text NOT NULL)",
+        "CREATE UNIQUE INDEX by_code ON part (code)",
+        "INSERT INTO part VALUES (1, 'a'), (2, 'b')",
+    )
+    for statement in "DROP INDEX by_code", "CREATE UNIQUE INDEX by_tag ON part (tag)", "UPDATE part SET code = 3":
+        trial.source.run(statement)
+    clock.sleep(30)
+    trial.sites[1].run("UPDATE part SET code = 4 WHERE tag = 'b'")
+    assert rows_of(trial, "SELECT code, tag FROM part") == [[(3, "a"), (4, "b")]] * 2
+
+
 def start_with_subset(start):
     trial = start(
         "CREATE TABLE client (id integer PRIMARY KEY, name text, shop_id int, floor int DEFAULT 0)",

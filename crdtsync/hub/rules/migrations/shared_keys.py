@@ -6,6 +6,7 @@ and a running hub holds its table.
 
 from __future__ import annotations
 
+from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.kit.rules import Formula, Rule
@@ -17,6 +18,8 @@ from crdtsync.hub.tasks.lifecycle import conditions
 
 def hold_for_shared_key(flow: Flow, table: TableDefinition, catalogue: Catalogue) -> Hold | None:
     if not flow.inbound or flow.movements or flow.is_keyless or flow.is_outbox or flow.merges_equal_keys:
+        return None
+    if is_beside(flow):  # only the hub writes it, and it gets its indexes when it takes the old table's place
         return None
     if flow.adapt:  # `rules/adapting/` refuses such rows one by one
         return None
