@@ -63,7 +63,7 @@ class HeldRows:
         if "tag" in row.values:
             return row.values["tag"]
         key = self._table_of(row.entity).key
-        return split_key(row.key, len(key))[key.index("tag")]
+        return split_key(row.key, len(key))[key.index("tag")] if "tag" in key else row.key  # from a unique index
 
     def _side_for(self, entity, tags, records, found):
         def rows_in(site):
@@ -74,7 +74,9 @@ class HeldRows:
         deleting = [side for side in records[0].previews if all(row.previews[side] is None for row in records)]
         if deleting and not truth:  # a branch with a subset may have no say about a row that it has deleted
             return deleting[0]
-        ties = () if entity in trial.subsets.tables else self._table_of(entity).groups
+        table = None if entity in trial.subsets.tables else self._table_of(entity)
+        references = {name for each in (table.references if table else ()) for name in each.columns}
+        unique = {name for group in (table.rules if table else ()) for name in group}
 
         def distance(site):
             own, side = rows_in(site), commands.system_of(trial, site)
@@ -82,13 +84,16 @@ class HeldRows:
             wrong = {
                 name for mine, right in zip(own, truth, strict=False) for name in right if mine[name] != right[name]
             }
-            is_misplaced = any(wrong & {*group} for group in ties) or any(name.endswith("_id") for name in wrong)
-            return len(own) != len(truth) or is_kept != bool(truth), is_misplaced, len(wrong)
+            has_other_parent = any(name in references or name.endswith("_id") for name in wrong)
+            return len(own) != len(truth) or is_kept != bool(truth), has_other_parent, bool(wrong & unique), len(wrong)
 
         site = min(trial.writers, key=distance)
         if any(distance(site)):
             self.inexact += [(entity, tag) for tag in sorted(tags)]
-        return commands.system_of(trial, site)
+        side = commands.system_of(trial, site)
+        if truth and side in deleting and "hub" not in deleting:
+            return "hub"  # a restore has taken the row from the only site that had it
+        return side
 
     def _rows(self, site, entity, tag, found):
         """Return a site's rows with that tag, in a form that is the same for all databases."""

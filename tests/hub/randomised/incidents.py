@@ -6,12 +6,14 @@ The sites go on writing, so the questions that their writes raise can come at an
 """
 
 import json
+import re
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
 
 from crdtsync.hub.kit.spelling import split_key
 from crdtsync.hub.recovery import doubled_rows
+from crdtsync.hub.safety.verification.passes import COMMIT_SLACK
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.clock import clock
 from tests.hub.randomised import commands, rows
@@ -121,6 +123,7 @@ class Incidents:
             if surplus:
                 site.run(Delete(table, surplus).sql(site))
             assert trial.hub.command("conflicts", "resolve", notice["id"], "--side=hub", "--reason", "test").code == 0
+        clock.sleep(COMMIT_SLACK + 1)  # or verification takes a missing row for a delivery that is under way
         trial.hub.command("verify")
 
     def _close_warnings_of_doubles(self, warnings):
@@ -148,7 +151,7 @@ class Incidents:
         if (written := commands.read_file(trial)["entities"].get(entity)) is not None:
             return trial.schema[written.get("resource", entity)]
         flow = next(each for each in trial.hub.strict_status()[1]["flows"] if each["entity"] == entity)
-        return trial.schema[flow["name"].split(".", 2)[-1]]
+        return {re.sub(r"\W", "_", each.name): each for each in trial.schema.values()}[flow["name"].split(".", 2)[-1]]
 
     def _answer(self, part, truth):
         """Return the option for the true answer, and note what the hub promises for it."""
@@ -166,11 +169,6 @@ class Incidents:
                     table, tag = self._locate({"entity": part["entity"], "key": record.partition(":")[2]})
                     incident.unwanted[record] = self._sites()[system], table, tag
             name = "hub" if has_lost else system
-        elif part["policy"] == "sum":
-            total = Decimal(str(self._values(part, self._trial.oracle, truth)[0]))
-            name = next((name for name in sides if Decimal(str(sides[name]["results"][0]["value"])) == total), None)
-            if name is None:
-                return f"--value={total:f}"
         else:
             name = next((name for name in sides if self._has_true_value(name, part, truth)), None)
             assert name, f"No answer leads to the truth: {json.dumps(part)}"

@@ -149,10 +149,14 @@ class Trial:
             options += ["--counters", ",".join(counters)] * bool(counters and self.setup.is_two_way)
             done = init(self._folder, *map(self._database_for_hub, self.sites), options=options)
             assert done.code == 0, f"`hub init` has failed:\n{done.out}{done.err}"
-            if self.setup.asks_about_drops:
-                self.hub.file.write_text(self.hub.file.read_text().replace(FOLLOW_DROPS, ""))
+            self.choose_about_drops()
             self.add_subsets(self.sites)
         self.hub.start()
+
+    def choose_about_drops(self):
+        """`hub init` writes the option for each copy that it adds."""
+        if self.setup.asks_about_drops:
+            self.hub.file.write_text(self.hub.file.read_text().replace(FOLLOW_DROPS, ""))
 
     def add_subsets(self, sites):
         """Give a subset to each branch in the file, whose systems are these sites."""

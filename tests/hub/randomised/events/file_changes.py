@@ -29,6 +29,7 @@ def add_database(trial, dice):
     if site in trial.sites or site in trial.departed or not trial.has_agreed:
         return
     commands.edit_with_init(trial, "--to", site.database.url, *["--two-way"] * is_two_way)
+    trial.choose_about_drops()
     trial.add_subsets([*trial.sites, site])
     _apply(trial, dice)
     writers = [*trial.writers, *[site] * is_two_way]
