@@ -10,6 +10,7 @@ import sqlite3
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
@@ -36,6 +37,7 @@ from crdtsync.node.node import Node
 from crdtsync.security.invitations import load_authority, new_token
 
 PRODUCTS, LINES, OPENING = 20, 3, 1000
+JOINS_AT_ONCE = 8
 LOOK_SECONDS = 0.1  # between two looks at the databases
 WAIT_SECONDS = 300.0
 SCHEMA = f"""
@@ -62,16 +64,20 @@ class Branch:
     def __init__(self, folder: Path, number: int, token: str, line: Line) -> None:
         self.number, self.line, self._resources = number, line, ExitStack()
         self.sold: Rows = []
+        self._directory, self._url, self._token = folder / "node", f"sqlite:///{folder}/till.db", token
         folder.mkdir()
         self._till = sqlite3.connect(folder / "till.db", isolation_level=None, timeout=WAIT_SECONDS)
+        self._resources.callback(self._till.close)
         self._till.execute("PRAGMA journal_mode = WAL")
-        site, _ = join(folder / "node", token, f"sqlite:///{folder}/till.db", None, [])
-        settings = site_files.node_settings(folder / "node", site, [])
-        with ExitStack() as stack:
-            stack.enter_context(closing(self._till))
-            node = stack.enter_context(Node(folder / "node", settings.config))
-            stack.enter_context(after_resync(node, partial(crdtsync.hub.run, node, site_files.hub_config(site))))
-            self._resources = stack.pop_all()
+
+    def join(self) -> None:
+        self._site, _ = join(self._directory, self._token, self._url, None, [])
+
+    def start(self) -> None:
+        config = site_files.node_settings(self._directory, self._site, []).config
+        file = site_files.hub_config(self._site)
+        node = self._resources.enter_context(Node(self._directory, config))
+        self._resources.enter_context(after_resync(node, partial(crdtsync.hub.run, node, file)))
 
     def query(self, statement: str) -> Rows:
         return self._till.execute(statement).fetchall()
@@ -138,20 +144,25 @@ class Branches(Adapter):
         self.office = self._resources.enter_context(closing(HubProcess(self.directory, file.read_text(), site=options)))
         self.office.wait_until_idle()
 
-    def add_branch(self) -> None:
-        """Invite the next branch as `crdtsync hub invite` does, and let it join."""
-        number, store = len(self.branches) + 1, description.find(self.office.client)
-        name, line = f"branch{number}", self._resources.enter_context(Line(self._port))
+    def add_branches(self, count: int) -> None:
+        """Wait for their first copies. They start once all have joined, since a join reloads each running site."""
+        new = [self._invite(len(self.branches) + number) for number in range(1, count + 1)]
+        with ThreadPoolExecutor(JOINS_AT_ONCE) as pool:
+            list(pool.map(Branch.join, new))
+        for branch in new:
+            branch.start()
+        self.branches += new
+        for branch in new:
+            self._wait_for(branch.has_first_copy)
+
+    def _invite(self, number: int) -> Branch:
+        """Do what `crdtsync hub invite` does."""
+        store, name = description.find(self.office.client), f"branch{number}"
+        line = self._resources.enter_context(Line(self._port))
         site = entry_for(store, name, f"branch = {number}", None, {"office"})
         token = new_token(load_authority(str(self.directory / "certs/ca.crt")), name, line.address, "office", 3600)
         sites.save(store, replace(site, invitation=token.id, expires=token.expires, is_unused=True))
-        branch = Branch(self.directory / name, number, token.encode(), line)
-        self.branches.append(self._resources.enter_context(closing(branch)))
-
-    def await_first_copies(self) -> None:
-        for branch in self.branches:
-            self._wait_for(branch.has_first_copy)
-        self.office.wait_until_idle()
+        return self._resources.enter_context(closing(Branch(self.directory / name, number, token.encode(), line)))
 
     def change_price(self) -> None:
         sku = min(self._prices, key=self._prices.__getitem__)

@@ -21,7 +21,7 @@ from crdtsync.devtools.bench.usage import exact_cpu_seconds
 UNITS = {
     "line_bytes": Unit("B", what="on a branch's line, in both directions, for its checkout and one changed price"),
     "office_cpu": Unit("ms", what="all CPU time of the office's node during the stream, for each checkout"),
-    "join_cpu": Unit("ms", what="the same for each branch that joins, with its first copy"),
+    "join_cpu": Unit("ms", what="the same for the join of the last branch, with its first copy"),
     "idle_cpu": Unit("%", what="of a core, for the office's idle node"),
     "office_memory": Unit("MB", what="its node's own memory at the end"),
 }
@@ -45,7 +45,10 @@ def measure(task: Task, params: Params) -> Sample:
     """Take one sample."""
     with closing(open_adapter(task.system, task.place)) as system:
         system.start(count := params.branches * system.times)
-        figures = {"join_cpu": _office_seconds(system, lambda: _join(system, count)) / count * 1000}
+        system.add_branches(count - 1)
+        system.office.wait_until_idle()
+        figures = {"join_cpu": _office_seconds(system, lambda: system.add_branches(1)) * 1000}
+        system.office.wait_until_idle()
         _rounds(system, 1, params.round_seconds)  # a branch's first checkout also loads code and prepares statements
         figures["office_cpu"] = _office_seconds(system, lambda: _stream(system, params)) / params.streamed * 1000
         figures["line_bytes"] = _rounds(system, params.rounds, params.round_seconds)
@@ -60,12 +63,6 @@ def _office_seconds(system: Branches, work: Callable[[], None]) -> float:
     before = exact_cpu_seconds([system.office.process.pid])
     work()
     return exact_cpu_seconds([system.office.process.pid]) - before
-
-
-def _join(system: Branches, count: int) -> None:
-    for _ in range(count):
-        system.add_branch()
-    system.await_first_copies()
 
 
 def _stream(system: Branches, params: Params) -> None:
