@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { noteFocus, restoreFocus } from "./focus.js";
-import { NONE, relative, timestamp } from "./format.js";
+import { NONE, count, relative, timestamp } from "./format.js";
 import { icon } from "./icons.js";
 import { current, go, href, refresh, withQuery } from "./router.js";
 import { explained, term } from "./terms.js";
@@ -58,6 +58,15 @@ export function table(columns, rows, key) {
   const line = (row) =>
     h("tr", { "data-key": key?.(row) }, columns.map(([title, cell, kind]) => h("td", { class: kind, "data-label": title }, cell(row))));
   return h("div.scroll", h("table", h("thead", h("tr", head)), h("tbody", rows.map(line))));
+}
+
+/** Shows the first items of a long list, and the others after a click. `render` takes some of them. */
+export function firstOf(items, shown, noun, render) {
+  const rest = items.length > shown + 1 ? items.slice(shown) : [];
+  return [
+    render(rest.length ? items.slice(0, shown) : items),
+    rest.length > 0 && h("details.rest", h("summary", count(rest.length, `more ${noun}`)), render(rest)),
+  ];
 }
 
 /** A list of labels and their values, without those that have none. */

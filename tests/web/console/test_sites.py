@@ -1,5 +1,6 @@
 """The overview of a hub with a node at each site, in Chromium."""
 
+import json
 import re
 
 import pytest
@@ -31,3 +32,31 @@ def test_the_overview_shows_each_site_and_warns_once_of_one_that_is_away(tab, tm
         tab.see("Lag1changes that wait", within="[data-key=tiles]")
         assert "unreachable" not in tab.page.locator(".findings").inner_text()
         tab.page.goto("about:blank")
+
+
+def test_of_many_sites_those_that_need_attention_come_first(tab, url):
+    """The office's answer gets 250 sites, of which every tenth has been silent for as many hours as its number."""
+
+    def with_sites(route):
+        status = route.fetch().json()
+        model, first = status["systems"][0], status["systems"][0]["name"]
+        usual = {"state": "running", "contact_age": 0, "last_contact": None, "backlog": 0, "release": "1"}
+        status |= {"alerts": [], "sites": [usual | {"name": "berlin", "systems": [first]}]}
+        for number in range(1, 251):
+            name, is_away = f"shop{number}", number % 10 == 0
+            absence = {"state": "silent", "contact_age": 3600 * number} if is_away else {}
+            warning = {"level": "warning", "condition": "absent_site", "system": name, "text": "Away.", "remedy": ""}
+            status["systems"].append(model | {"name": name})
+            status["sites"].append(usual | {"name": name, "systems": [name]} | absence)
+            status["alerts"] += [warning] if is_away else []
+        route.fulfill(body=json.dumps(status), content_type="application/json")
+
+    tab.page.route("**/hub/status*", with_sites)
+    tab.page.goto(url)
+    tab.see("226 of 251 running", "241 more sites", "20 more systems")
+    names = tab.page.locator("[data-key=Sites] tbody tr:visible td:first-child")
+    assert names.all_inner_texts() == [f"shop{number}" for number in range(250, 150, -10)]
+    assert tab.page.locator(".system-rows li:visible").count() == 10 and tab.page.locator(".map .box").count() == 8
+    tab.page.get_by_text("241 more sites").click()
+    assert names.count() == 251
+    tab.page.unroute_all(behavior="wait")

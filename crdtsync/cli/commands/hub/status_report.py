@@ -15,6 +15,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.sentences import listed
 
 ROWS_SHOWN = 5  # of each list of flows, without --all
+BRANCHES_SHOWN = 10  # without --all
 NAMES_SHOWN = 3  # of the flows and tasks that fail with one error
 SEE_ALL = "Add --all to see every flow."
 SYSTEM_COLUMNS = ("system", "type", "node", "state", "flows", "copy", "inbox", "backlog")
@@ -30,8 +31,9 @@ VERIFICATION_STATES = {"decision": "waits for a decision", "gap": "unverified ga
 
 def unready(found: Row) -> str:
     counts = Counter(row["system"] for row in found["flows"] if not row["ready"])
-    flows = ", ".join(f"{plural(count, 'flow')} to {name}" for name, count in counts.items())
-    return f"Not ready yet: {flows}."
+    flows = [f"{plural(count, 'flow')} to {name}" for name, count in counts.items()]
+    more = f", and those to {plural(len(flows) - ROWS_SHOWN, 'more system')}" if len(flows) > ROWS_SHOWN else ""
+    return f"Not ready yet: {', '.join(flows[:ROWS_SHOWN])}{more}."
 
 
 def full_lines(found: Row) -> Iterator[str]:
@@ -65,12 +67,32 @@ def short_lines(found: Row) -> Iterator[str]:
     sites = {system: site for site in found["sites"] for system in site["systems"]}
     rows = [_system_row(each, flows.get(each["name"], []), sites.get(each["name"])) for each in found["systems"]]
     rows += [_site_row(site) | {"node": site["name"]} for site in found["sites"] if not site["systems"]]
+    rows, more = _most_urgent(rows, found)
     yield from lines_of(rows, SYSTEM_COLUMNS + (("last_contact", "release") if found["sites"] else ()))
+    if states := Counter(str(row["state"]) for row in more).most_common():
+        counts = ", ".join(f"{count:,} {state}" for state, count in states)
+        yield f"And {len(more):,} more at other sites: {counts}. Add --all to see them."
     yield ""
     run = {system["name"] for system in found["systems"] if system["node"]}  # the line of any other says it all
     if notable := [row for row in found["flows"] if row["system"] in run and _needs_attention(row)]:
         yield from _table([flow_row(row) for row in sorted(notable, key=_rank)], FLOW_COLUMNS, ROWS_SHOWN)
     yield from _closing_lines(found, ROWS_SHOWN)
+
+
+def _most_urgent(rows: list[Row], found: Row) -> tuple[list[Row], list[Row]]:
+    """Return the systems to show, and the others.  Of many branches, those that need attention come first."""
+    office = [row for row in rows if "site" not in row or row["node"] == rows[0]["node"]]
+    if len(rows) - len(office) <= BRANCHES_SHOWN:
+        return rows, []
+    alerted = {level: {e["system"] for e in found["alerts"] if e["level"] == level} for level in ("problem", "warning")}
+
+    def calmness(row: Row) -> tuple[object, ...]:
+        has_alerts = [row.get("system") in systems for systems in alerted.values()]
+        is_troubled = row["state"] not in ("running", "invited") or bool(row.get("dead_letters"))
+        return *(not each for each in (*has_alerts, is_troubled)), -(row["contact_age"] or 0), -(row["backlog"] or 0)
+
+    branches = sorted((row for row in rows if row not in office), key=calmness)
+    return office + branches[:BRANCHES_SHOWN], branches[BRANCHES_SHOWN:]
 
 
 def _table(rows: list[Row], columns: Sequence[str], limit: int | None) -> Iterator[str]:
@@ -120,13 +142,14 @@ def _kind_of(alert: Row) -> str:
 
 
 def _alert_lines(alerts: list[Row], limit: int | None) -> Iterator[str]:
-    """`limit` applies to the alerts of flows that share a condition."""
+    """`limit` applies to the alerts with one condition, if they are about flows or about more systems than that."""
     alerts = _one_for_each_error(alerts)
     for level in ("problem", "warning"):
         own = (alert for alert in alerts if alert["level"] == level)
         for alike in grouped(own, _kind_of).values():
             in_turn = _systems_in_turn(alike) if limit else alike
-            shown = in_turn[:limit] if alike[0].get("flow") else alike
+            is_widespread = limit is not None and len({alert["system"] for alert in alike}) > limit
+            shown = in_turn[:limit] if alike[0].get("flow") or is_widespread else alike
             yield from (f"{level.title()}: {safe(alert['text'])}" for alert in shown)
             if more := in_turn[len(shown) :]:
                 systems = {alert["system"] for alert in more}
@@ -161,8 +184,7 @@ def _closing_lines(found: Row, limit: int | None = None) -> Iterator[str]:
     if waiting := [row for row in (*derived, *found["flows"]) if row["waiting_for"]]:
         yield from _table([_wait_row(row) for row in waiting], WAIT_COLUMNS, limit)
     if found["first_copy"]:
-        yield from lines_of(map(_copy_row, found["first_copy"]), COPY_COLUMNS)
-        yield ""
+        yield from _table([_copy_row(stage) for stage in found["first_copy"]], COPY_COLUMNS, limit and BRANCHES_SHOWN)
     yield from _alert_lines(found["alerts"], limit)
     yield from (f"Note: {safe(text)}" for text in found["notes"])
     yield from (f"Note: {safe(each['text'])}" for each in found["leftovers"] if not each["needs_removal"])

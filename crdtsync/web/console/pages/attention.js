@@ -6,10 +6,11 @@ import { count, listed, sum } from "../format.js";
 import { icon } from "../icons.js";
 import { flowNamed, flowTitle, withFlowTitles } from "../names.js";
 import { href } from "../router.js";
-import { card, withCode } from "../ui.js";
+import { card, firstOf, withCode } from "../ui.js";
 import { bySeverity } from "./map.js";
 
 const SHOWN_MAX = 3; // findings of one system. The others are a click away
+const SYSTEMS_SHOWN = 5;
 const OF_FLOW = /^(\S+)(?: \((in|out)\):| is degraded\.| and ([\d,]+ other flows?) are degraded\.) (.*)$/s;
 const SEE_PAGE = / ?See: crdtsync hub (status( --all)?|conflicts list|dlq list( --kind report)?)$/; // this page, or the linked one
 const PAGES = {
@@ -77,7 +78,8 @@ export function attentionCard(findings, bucket) {
     system ? h("a", { href: href("systems", system, { bucket }) }, system) : h("span", "General"),
     h("div", own.slice(0, SHOWN_MAX).map((finding) => line(finding, bucket)),
       own.length > SHOWN_MAX && h("details", h("summary", `${own.length - SHOWN_MAX} more`), own.slice(SHOWN_MAX).map((finding) => line(finding, bucket)))));
-  return findings.length > 0 && card("Needs attention", h("ul.findings", [...Map.groupBy(findings, (each) => each.system)].map(group)));
+  const groups = [...Map.groupBy(findings, (each) => each.system)];
+  return findings.length > 0 && card("Needs attention", firstOf(groups, SYSTEMS_SHOWN, "system", (some) => h("ul.findings", some.map(group))));
 }
 
 function line({ tone, condition, system, text, remedy, flows }, bucket) {

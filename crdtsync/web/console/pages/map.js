@@ -7,6 +7,7 @@ import { href } from "../router.js";
 import { badge, toneOf } from "../ui.js";
 
 const PEERS_MAX = 6;
+const SYSTEMS_MAX = 8;
 const EDGES_MAX = 3; // with a box each; more share one
 const SEVERITY = ["bad", "warn", "good", ""];
 
@@ -17,6 +18,12 @@ export function flowState(flow) {
 
 export function bySeverity(a, b) {
   return SEVERITY.indexOf(a.tone) - SEVERITY.indexOf(b.tone);
+}
+
+/** Systems with a `tone`, the worst first. Of many sites, they follow the office's, so that those stay in sight. */
+export function worstFirst(systems, { sites = [], systems: [first] }) {
+  const atBranches = new Set(sites.length > SYSTEMS_MAX ? sites.filter((site) => !site.systems.includes(first.name)).flatMap((site) => site.systems) : []);
+  return systems.toSorted((a, b) => atBranches.has(a.name) - atBranches.has(b.name) || bySeverity(a, b));
 }
 
 /** A system's inbound flows share one inbox, which counts once. It is null, and not 0, while a flow's lag is unknown. */
@@ -107,7 +114,8 @@ function centre(status, hub, rate) {
 }
 
 export function map({ status, members, edges, hub, flows, eventRate, bucket }) {
-  const systems = hub?.systems.map((system) => systemBox(system, flows, bucket, status.node)) ?? [];
+  const all = hub?.systems.map((system) => systemBox(system, flows, bucket, status.node)) ?? [];
+  const systems = all.length > SYSTEMS_MAX ? worstFirst(all, hub).slice(0, SYSTEMS_MAX) : all;
   const writing = eventRate > 0;
   const others = members.filter((member) => !member.self).map((member) => peerBox(member, writing)).sort(bySeverity);
   const devices = edges.length > EDGES_MAX ? [fleetBox(edges, writing)] : edges.map((edge) => edgeBox(edge, writing));
@@ -117,6 +125,7 @@ export function map({ status, members, edges, hub, flows, eventRate, bucket }) {
       systems.length > 0 && h("div.side", { "data-key": "systems" }, h("div.boxes", systems.map(box)), wires(systems, "left")),
       centre(status, hub, eventRate),
       peers.length > 0 && h("div.side", { "data-key": "peers" }, wires(peers, "right"), h("div.boxes", peers.map(box)))),
+    all.length > SYSTEMS_MAX && h("p.more", h("a", { href: href("systems", "", { bucket }) }, count(all.length - SYSTEMS_MAX, "more system"))),
     others.length > PEERS_MAX && h("p.more", h("a", { href: href("members") }, count(others.length - PEERS_MAX, "more member"))),
   ];
 }

@@ -8,7 +8,7 @@ import { bytes, count, duration, milliseconds, number, perSecond, sum } from "..
 import { flowTitle, withFlowTitles } from "../names.js";
 import { Rates } from "../rates.js";
 import { href } from "../router.js";
-import { ago, badge, card, heading, table, tile } from "../ui.js";
+import { ago, badge, card, firstOf, heading, table, tile } from "../ui.js";
 import { attentionCard, findingsOf } from "./attention.js";
 import { partitionNote, subject } from "./conflict.js";
 import { derivedCard } from "./derived.js";
@@ -20,6 +20,7 @@ import { systemRows } from "./system_rows.js";
 import { trendsCard } from "./trends.js";
 
 const QUESTIONS_MAX = 6;
+const COPIES_SHOWN = 10;
 const rates = new Rates();
 
 export async function overview({ query: { bucket }, hub: known, may }) {
@@ -41,7 +42,7 @@ export async function overview({ query: { bucket }, hub: known, may }) {
     attentionCard(findings, bucket),
     questions?.items.length > 0 && card("Waiting for a decision", questionTable(questions.items, bucket),
       questions.cursor && h("a", { href: href("conflicts", "", { bucket }) }, "Show all")),
-    hub?.first_copy?.length > 0 && card("First copy", copyTable(hub.first_copy)),
+    hub?.first_copy?.length > 0 && card("First copy", firstOf(hub.first_copy, COPIES_SHOWN, "stage", copyTable)),
     hub && sitesCard(hub, bucket),
     hub && card("Systems", systemRows(view, findings)),
     h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),

@@ -3,9 +3,11 @@
 import { h } from "../dom.js";
 import { milliseconds, number, perSecond, sum } from "../format.js";
 import { href } from "../router.js";
-import { badge } from "../ui.js";
-import { backlog, bySeverity, figures, flowState } from "./map.js";
+import { badge, firstOf } from "../ui.js";
+import { backlog, bySeverity, figures, flowState, worstFirst } from "./map.js";
 import { systemPauseButton } from "./pauses.js";
+
+const SYSTEMS_SHOWN = 10;
 
 /** The systems in the worst state come first. */
 export function systemRows({ hub, flows, bucket, mayOperate }, findings) {
@@ -13,11 +15,11 @@ export function systemRows({ hub, flows, bucket, mayOperate }, findings) {
     const own = flows.filter((flow) => flow.system === system.name);
     return { ...system, own, ...stateOf(own, findings.find((finding) => finding.system === system.name)) };
   });
-  return h("ul.system-rows", systems.sort(bySeverity).map((system) => h("li", { "data-key": system.name },
+  return firstOf(worstFirst(systems, hub), SYSTEMS_SHOWN, "system", (some) => h("ul.system-rows", some.map((system) => h("li", { "data-key": system.name },
     h("div.name", h("a", { href: href("systems", system.name, { bucket }) }, system.name), h("span.muted", system.type.split(":").at(-1))),
     badge(system.state, system.tone),
     figures(figuresOf(system)),
-    mayOperate && system.own.length > 0 && systemPauseButton(system, bucket))));
+    mayOperate && system.own.length > 0 && systemPauseButton(system, bucket)))));
 }
 
 /** That of its worst flow, unless something worse is wrong with the system itself. */

@@ -31,7 +31,8 @@ export async function systems({ id, hub: { bucket }, may }) {
     running: flows.filter((flow) => flow.system === system.name),
     findings: findings.filter((finding) => finding.system === system.name),
   }));
-  if (!id) return list(all, bucket);
+  const toneOf = (system) => system.findings[0]?.tone ?? "good";
+  if (!id) return list(all.toSorted((a, b) => bySeverity({ tone: toneOf(a) }, { tone: toneOf(b) })), bucket);
   const system = all.find((each) => each.name === id);
   return [
     back("Systems", href("systems", "", { bucket })),
