@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import Literal, NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -55,12 +56,10 @@ FAMILIES = [
         "none", "all", is_writable=False,
     ),
     *_families("~hub/purge", "none", "all", is_writable=False, is_log=True),
-    # What any node may note about an entity.  `notes.py` checks a site's writes.
+    # What any node may note about an entity or a record.  `notes.py` checks a site's writes.
     *_families("joins/ large/ inventory/decisions/ ids/*/drawn/ news-wanted/", "none", "all"),
     # What each node has to know of all systems.
-    *_families(
-        """backfills/ restored/ lost-since/ ranges/*/ inventory/series/ counter-log/receipts/*/""", "names", "all"
-    ),
+    *_families("backfills/ restored/ lost-since/ ranges/*/ inventory/series/", "names", "all"),
     # What a site has to know of its own system and of the office's.
     *_families(
         """nodes/ identities/ paused/ gaps/ copied/ went-back/ additions/ additions/names/ known-tables/ table-models/
@@ -75,7 +74,8 @@ FAMILIES = [
         foreign-keys-at-risk/ stray-ids/ renamed-ids/ ids-wanted/*/ ids/*/set-up/ ids/*/doubts/ ids/*/searched/
         unmerged-spans/ merge-requests/ scanned-ahead/ places/ keys-changed/ spellings/ mirrored/
         claims/ claimed/ withheld/ surveys/ subsets/ renames/notices/ renames/office/positions/
-        renames/office/receipts/ counter-log/pages/ counter-log/unfinished/ inventory/systems/ inventory/objects/
+        renames/office/receipts/ counter-log/pages/ counter-log/unfinished/ counter-log/receipts/*/
+        inventory/systems/ inventory/objects/
         inventory/own-rows/ inventory/retained/ discarded/ withdrawn/ ids/*/assigned/ emptied-at-sites/""",
         "names", "owner",
     ),
@@ -99,6 +99,8 @@ FAMILIES = [
 # A site that was restored notes that for itself.  The office's later rows replace its own.
 OVERRIDABLE = _families("restored version-floor", "none", "all", is_writable=False)
 FAMILIES += OVERRIDABLE
+# These change with each sale anywhere.  A site that does not own such a row gets it with whatever it gets next.
+UNHURRIED = ("identities/", "ids/*/highest", "ranges/*/")
 
 
 def _pattern(family: Family) -> str:
@@ -121,6 +123,7 @@ def family_of(row: Row) -> tuple[Family | None, str]:
     return _BY_BUCKET[row.is_log][match.lastindex - 1], row.key[match.end() :]
 
 
+@cache
 def starts(*, only_shared: bool) -> list[Row]:
     """Return the prefixes under which the rows of the families are.  None of them begins with another."""
     wanted = {Row(each.is_log, each.start) for each in FAMILIES if not (only_shared and each.readers == "owner")}

@@ -40,7 +40,8 @@ class Notes:
             is_valid = value is True
         else:  # an id that it has drawn for a record.  The first one stays
             entity, _, record = key.removeprefix(state.IDS).split("/", 2)
-            is_valid = ours is None and type(value) is int and self._holds(entity, record)
+            is_own = self._holds(entity, record) or record.startswith(f"{self._system}-")  # ahead of its new row
+            is_valid = ours is None and type(value) is int and is_own
         return theirs if is_valid else ours
 
     def _with_prepared_tables(self, ours: bytes, theirs: Decisions) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import logging
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from contextlib import ExitStack, closing
 
 from crdtsync.hub.config.renames import NAMINGS
@@ -69,6 +69,7 @@ class _Relay:
         self._members: dict[str, None] = {}  # the sites that are still members, and so are not served
         self._cursors: dict[str, Cursor] = {}  # by entity
         self._places = itertools.count(1)
+        self._unhurried: dict[str, dict[Row, None]] = {}  # by system, the rows that go with its next ones
         self._beats: dict[str, views.Value | None] = {}  # by node, the last heartbeat that was news for the sites
         self._look_at, self._sweep_at, self._retry_at = 0.0, 0.0, math.inf
 
@@ -120,9 +121,12 @@ class _Relay:
             for _ in site.inherit_rows():
                 yield 0
             site.note_rows_of_copy()
+        concerned = {site.system for site in new}
+        if self._config is None or self._config.flows != [e for e in config.flows if e.system not in concerned]:
+            concerned = set(self._sites)  # more has changed than that sites have joined
         for start in families.starts(only_shared=not new):
             for keys in chunks(start.rows_in(hub).bucket.keys(start.key), ROWS_AT_ONCE):
-                self._note_rows(Row(start.is_log, key) for key in keys)
+                self._note_rows((Row(start.is_log, key) for key in keys), concerned)
                 yield 0
         self._config = config
         if not hub.rows.get(sites.RELAYING):
@@ -195,7 +199,10 @@ class _Relay:
     def _exchange(self, site: ServedSite, *, may_give: bool, is_span_open: bool) -> int:
         """Return the number of rows.  A site whose rows cannot be read must not hold up the others."""
         try:
-            count = site.take() + (site.give(is_span_open=is_span_open) if may_give else 0)
+            count = site.take()
+            if site.has_work:
+                site.due_rows |= self._unhurried.pop(site.system, {})
+            count += site.give(is_span_open=is_span_open) if may_give else 0
         except UNREADABLE as error:
             log.debug("The exchange with %s has failed.", site.site.name, exc_info=True)
             site.refusals.add(FAILURE, FAILURE.format(site=site.site.name, error=type(error).__name__))
@@ -228,7 +235,9 @@ class _Relay:
             elif key.startswith((OPEN, PULSES)):
                 for site in self._sites.values():
                     site.pulse()
-            elif not key.startswith(state.HEARTBEATS) or self._is_news(key):
+            elif key.startswith(state.HEARTBEATS):
+                rows += [Row(False, key)] if self._is_news(key) else []
+            elif not self._postpone(Row(False, key)):
                 rows.append(Row(False, key))
         for entity, names in grouped(records, lambda name: name[0]).items():
             concerned = self._audiences.update(entity, [key for _, key in names])
@@ -237,7 +246,18 @@ class _Relay:
                 if published.erased:  # a site keeps its link to a record that was deleted long ago
                     concerned[entity, key] = set(self._sites)
             self._note_records(concerned, self._logged(entity))
-        self._note_rows(rows)
+        self._note_rows(rows, self._sites.keys())
+
+    def _postpone(self, row: Row) -> bool:
+        """Keep a row that is in no hurry for the next exchange with each site.  Returns False for any other."""
+        family, rest = families.family_of(row)
+        if family is None or family.prefix not in families.UNHURRIED:
+            return False
+        if (owner := self._sites.get(self._owners.of(row, family, rest, None))) is not None:
+            owner.note_row(row)
+        for system in self._readers(row, self._sites.keys()):
+            self._unhurried.setdefault(system, {})[row] = None
+        return True
 
     def _is_news(self, key: str) -> bool:
         beat = self._hub.rows.get(key)
@@ -274,8 +294,11 @@ class _Relay:
     def _holders(self, name: Name) -> Sites:
         return self._audiences.sites_of(*name).union(self._agenda.followers.get(name, ()))
 
-    def _note_rows(self, rows: Iterable[Row]) -> None:
+    def _readers(self, row: Row, among: Set[str]) -> list[str]:
+        readers = self._owners.readers(row, self._holders)
+        return [system for system in sorted(among if readers is None else readers & among) if system in self._sites]
+
+    def _note_rows(self, rows: Iterable[Row], among: Set[str]) -> None:
         for row in rows:
-            readers = self._owners.readers(row, self._holders)
-            for system in self._sites if readers is None else readers & self._sites.keys():
+            for system in self._readers(row, among):
                 self._sites[system].note_row(row)

@@ -151,7 +151,8 @@ class Hub:
         self._watching = ExitStack()
         try:
             self._watching.enter_context(closing(Changes(store, state.PAUSED, self.context.changed)))
-            for prefix in (added.ADDITIONS, ANSWERS, reloads.REQUEST, retirement.RETIRED, sites.ROOT):
+            of_sites = sites.SITES, sites.OFFICE, sites.FILE
+            for prefix in (added.ADDITIONS, ANSWERS, reloads.REQUEST, retirement.RETIRED, *of_sites):
                 self._watching.enter_context(closing(Changes(store, prefix, self._reloader.due)))
             self._watching.enter_context(closing(Changes(store, purges.REQUEST, self._reloader.due, store.log_name)))
             if self.pipeline.spans:

@@ -9,21 +9,20 @@ from tests.hub.relay.company import OPENING, name_of
 pytestmark = pytest.mark.long
 
 
-def records_of(company, number):
-    """Return the rows of a site's bucket at the office that hold records, or say that one has changed."""
+def rows_of(company, number):
+    """Return the rows of a site's bucket at the office, without the heartbeats."""
     copy = sites.copy_of(company.store, name_of(number))
-    prefixes = "~hub/e/", "~hub/changes/", "~hub/segments/", "~hub/open-spans/"
-    return [(item.key, item.value) for prefix in prefixes for item in copy.bucket.items(prefix)]
+    return {item.key: item.value for item in copy.bucket.items("~hub/") if not item.key.startswith("~hub/nodes/")}
 
 
 def test_a_checkout_reaches_no_other_branch_and_absent_branches_hold_nobody_up(company):
     company = company(6)
-    clock.sleep(5)
-    before = records_of(company, 2)
+    clock.sleep(15)
+    before = rows_of(company, 2)
     company.sell(1, "first")
     company.has(0, "SELECT code FROM sale", [("first",)])
     clock.sleep(2)
-    assert records_of(company, 2) == before
+    assert rows_of(company, 2) == before
 
     away, near = (5, 6), (1, 2, 3, 4)
     company.cut_off(*away)
