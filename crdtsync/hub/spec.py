@@ -1004,6 +1004,11 @@ class HubConfig:
         return {}
 
     @cached_property
+    def whole_files(self) -> dict[str, HubConfig]:
+        """At a site, the last file that was made of this one and the office's.  A start asks for it several times."""
+        return {}
+
+    @cached_property
     def _flows_by_link(self) -> dict[str, list[Flow]]:
         return grouped(self.flows, attrgetter("link"))
 

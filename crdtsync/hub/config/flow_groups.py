@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.spec import Entity, Flow, Group, HubConfig, Keys
 
 EVERY_ENTITY = "*"  # that has no other flow in the system
@@ -30,11 +31,13 @@ def expand_flows(config: HubConfig, tables: list[Any], groups: dict[int, Group])
     `groups` has the keys that were taken out of each table with "*", by its index.
     """
     single = [(index, each) for index, table in enumerate(tables) for each in for_each_system(table)]
-    tables = [table for _, table in single]
+    written = [table for _, table in single if isinstance(table, dict)]
+    by_system = grouped(written, lambda table: repr(table.get("system")))
+    named, named_for = _entities_of(written), {system: _entities_of(some) for system, some in by_system.items()}
     expanded = [
         (index, each)
         for index, table in single
-        for each in _members(config, table, tables)
+        for each in _members(config, table, named, named_for)
         if index not in groups or each["entity"] not in groups[index].without
     ]
     expanded = _with_models(expanded, {index for index, table in single if _is_wildcard(table)})
@@ -53,16 +56,16 @@ def for_each_system(table: Any) -> list[Any]:
     return [{**table, "system": name} for name in systems] if isinstance(systems, list) and systems else [table]
 
 
-def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:
+def _members(config: HubConfig, table: Any, named: set[str], named_for: dict[str, set[str]]) -> list[Any]:
+    """`named` are the entities that any flow names, and `named_for` those by the `repr` of its system."""
     if not isinstance(table, dict):
         return [table]
     names = _named_entities(table)
     if _is_wildcard(table):
-        flows = [each for each in tables if isinstance(each, dict)]
-        taken = _entities_of(each for each in flows if each.get("system") == table.get("system"))
+        taken = set(named_for[repr(table.get("system"))])
         if _is_database(config, table) and "resource" not in table:  # it has no table for the records of an API
             entities = config.entities
-            taken |= {name for name in _entities_of(flows) & entities.keys() if not _has_table(entities[name])}
+            taken |= {name for name in named & entities.keys() if not _has_table(entities[name])}
         taken |= config.sagas.keys()  # a saga's records go only where a flow names them
         # Nothing is read into a derived entity, and no system has a table like which its own could be made.
         takes_derived = table.get("direction") == "out" and not table.get("table_like")

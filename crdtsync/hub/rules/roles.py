@@ -50,7 +50,11 @@ class Roles:
         self._quorum = {name: system.quorum for name, system in config.systems.items()}
         self._quorum[MERGE] = False
         self._branches = branch_systems(config)
-        self._eligible_since = {role: since for role, since in self._eligible_since.items() if role in self._nodes}
+        # Those that this node could get, which is one or two also with hundreds of sites.
+        self._open_roles = {
+            role: nodes for role, nodes in self._nodes.items() if role == MERGE or not nodes or self._me in nodes
+        }
+        self._eligible_since = {role: since for role, since in self._eligible_since.items() if role in self._open_roles}
 
     def listen_again(self) -> None:
         """Wait for new heartbeats as after a start.  What this node has heard before a freeze is out of date."""
@@ -72,7 +76,7 @@ class Roles:
             return set()
         reached = {self._me, *alive, *(self._reachable() if needs_majority else ())}
         wanted = set()
-        for role, listed in self._nodes.items():
+        for role, listed in self._open_roles.items():
             nodes = listed or self._in_turn(sorted({self._me, *alive}))
             if role == MERGE:
                 # Of the nodes that run a system, so that the side of a partition that runs none does not merge.

@@ -63,7 +63,11 @@ def with_shared_part(own: HubConfig, shared: SharedFile) -> HubConfig:
     fields = (field for entity in document["entities"].values() for field in entity.get("fields", {}).values())
     if any(field.get("pii") for field in fields) and not (own.hub.pii_key or own.hub.pii_key_file):
         raise ConfigError("The office has personal data, and does not share `hub.pii_key`.", hint=OWN_FILE, changed="")
-    config = parse_with_sites(text_of(document), Sites(own, shared.sites, name, shared.is_partial))
+    text = text_of(document)
+    if (config := own.whole_files.get(key := repr((text, shared.sites, shared.is_partial)))) is None:
+        config = parse_with_sites(text, Sites(own, shared.sites, name, shared.is_partial))
+        own.whole_files.clear()
+        own.whole_files[key] = config
     # RULE: a site runs its own system and no other, whatever the store says.
     for system in config.systems.values():
         if system.name != name:

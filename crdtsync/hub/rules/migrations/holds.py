@@ -102,6 +102,15 @@ class HoldReader:
     def __init__(self, store: State) -> None:
         self._store = store
         self._last: dict[str, tuple[bytes | None, Holds]] = {}  # by system
+        self._lost: dict[tuple[str, ...], tuple[list[bytes | None], list[LostKey]]] = {}  # by the systems asked for
+
+    def lost_keys(self, systems: tuple[str, ...]) -> list[LostKey]:
+        """Return those of many systems, whose rows it reads at once."""
+        rows = self._store.rows.packed(HOLDS, systems)
+        if (last := self._lost.get(systems)) is None or last[0] != rows:
+            found = (msgspec.convert(codec.unpack(row), Holds) for row in rows if row)
+            last = self._lost[systems] = rows, [key for each in found for key in each.lost_keys]
+        return last[1]
 
     def of(self, system: str) -> Holds:
         (packed,) = self._store.rows.packed(HOLDS, [system])

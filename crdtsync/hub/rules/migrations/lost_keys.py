@@ -108,6 +108,7 @@ class SystemKeys:
     def __init__(self, config: HubConfig, holds: HoldReader, system: str) -> None:
         self._config, self._holds, self._system = config, holds, system
         self._tables: dict[str, tuple[Flow, TableDefinition]] = {}  # by entity
+        self._sources: dict[str, tuple[str, ...]] = {}  # by entity, the other systems that it is read from
         self.copies: set[str] = set()  # the entities whose tables the hub has created
         self.changes = 0  # how often a table was found with other foreign keys than before
 
@@ -136,14 +137,13 @@ class SystemKeys:
 
         As long as the source has any foreign key, it deletes or changes those rows first.
         """
-        readers = (
-            each for each in self._config.flows_about(flow.entity) if each.inbound and each.system != flow.system
-        )
-        for reader in readers if flow.deletes and not flow.dry_run else ():
-            for key in self._holds.of(reader.system).lost_keys:
-                is_gone = key.parent == flow.entity and not (key.present or key.is_in_copy)
-                if is_gone and self._action(reference_of(key)) not in ("", *REFUSING):
-                    return conditions.CASCADE.about(key.child)
+        if (sources := self._sources.get(flow.entity)) is None:
+            readers = (each.system for each in self._config.flows_about(flow.entity) if each.inbound)
+            sources = self._sources[flow.entity] = tuple(name for name in readers if name != self._system)
+        for key in self._holds.lost_keys(sources) if flow.deletes and not flow.dry_run else ():
+            is_gone = key.parent == flow.entity and not (key.present or key.is_in_copy)
+            if is_gone and self._action(reference_of(key)) not in ("", *REFUSING):
+                return conditions.CASCADE.about(key.child)
         return None
 
     def outdated_cascades(self, since: float) -> list[OutdatedCascade]:
