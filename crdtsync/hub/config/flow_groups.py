@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from typing import Any
 
-from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.spec import Entity, Flow, Group, HubConfig, Keys
 
 EVERY_ENTITY = "*"  # that has no other flow in the system
