@@ -5,6 +5,8 @@ The database has a say too: `CanMirror.mirror_obstacle`.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.ids import is_database, is_local
 from crdtsync.hub.connector import Connector
@@ -51,6 +53,12 @@ def why_no_mirror(config: HubConfig, system: str) -> str:
             return f"The entity {flow.entity} has partitions."
         if not (flow.creates and flow.deletes):
             return f"The flow {flow.name} has `{'deletes' if flow.creates else 'creates'} = false`."
+    return written_apart(flows)
+
+
+def written_apart(flows: Sequence[Flow]) -> str:
+    """Return why no transaction has all of these flows into a database, or an empty string."""
+    for flow in flows:
         if flow.rate:
             return f"The flow {flow.name} has a `rate`."
         if pace(flow) != pace(flows[0]):

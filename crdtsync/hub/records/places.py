@@ -19,7 +19,7 @@ row itself.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
@@ -137,10 +137,10 @@ class Places:
         rows = self._work.state.rows.packed(self._prefix, keys)
         return [key for key, row in zip(keys, rows, strict=True) if row is not None]
 
-    def writable(self, keys: Sequence[str]) -> tuple[Sequence[str], list[str]]:
-        """(the keys that ordinary writes may use, the keys that have a place)."""
+    def writable(self, keys: Sequence[str], arriving: Container[str] = ()) -> tuple[Sequence[str], list[str]]:
+        """(the keys that ordinary writes may use, those with a place).  The `arriving` ones get their rows first."""
         placed = self.among(keys)
-        moving = {key for key in placed if self.is_moving(key)}
+        moving = {key for key in placed if key not in arriving and self.is_moving(key)}
         return [key for key in keys if key not in moving] if moving else keys, placed
 
     def is_moving(self, key: str) -> bool:

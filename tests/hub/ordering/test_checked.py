@@ -3,7 +3,6 @@
 import pytest
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.stages.outbound.ordered.lacking_cascades import LackingCascades
 from tests.hub.losses.site import rows
 
 HEADS = "id text PRIMARY KEY, code text NOT NULL UNIQUE"
@@ -73,25 +72,41 @@ KEY_STORIES = {
 }
 
 
-@pytest.mark.usefixtures("no_mirror")
-@pytest.mark.parametrize("loses_answer", [False, True], ids=["answered", "the answer is lost"])
-@pytest.mark.parametrize("story", KEY_STORIES)
-def test_a_one_way_copy_that_is_no_mirror_gets_new_keys_without_on_update_cascade(
-    pair, monkeypatch, story, loses_answer
-):
-    pair.connect(BY_KEY, BY_KEY_ROWS, two_way=False)
-    move, moved = LackingCascades.move, []
+def lose_next_commit(pair, fate):
+    """Have the next transaction that changes a key end without an answer."""
 
-    def move_and_lose_the_first_answer(*arguments):
-        moved.append(move(*arguments))
-        if loses_answer and len(moved) == 1:
+    def lose(call):
+        if call.server is pair.copy and call.method == "commit":
+            pair.network.before_call = pair.network.after_call = lambda call: None
+            lost.append(call)
             raise Unavailable("The connection is lost.")
-        return moved[-1]
 
-    monkeypatch.setattr(LackingCascades, "move", move_and_lose_the_first_answer)
+    lost = []
+    setattr(pair.network, "before_call" if fate == "undone" else "after_call", lose)
+    return lost
+
+
+@pytest.mark.usefixtures("no_mirror")
+@pytest.mark.parametrize("fate", ["answered", "committed", "undone"])
+@pytest.mark.parametrize("story", KEY_STORIES)
+def test_a_one_way_copy_that_is_no_mirror_gets_new_keys_without_on_update_cascade(pair, story, fate):
+    pair.connect(BY_KEY, BY_KEY_ROWS, two_way=False)
+    lost = [] if fate == "answered" else lose_next_commit(pair, fate)
     run(pair, *KEY_STORIES[story])
-    changes = [each for each in pair.copy.journal if each.table == "lines"]
-    assert moved and all(each.before and each.after for each in changes)
+    assert len(lost) == (fate != "answered")
+    assert all(each.before and each.after for each in pair.copy.journal if each.table == "lines")
+    moves = [each for each in pair.copy.journal if each.table == "heads" and each.before and each.after]
+    assert all(each.before["code"] == each.after["code"] for each in moves)  # no row has got another's values
+
+
+@pytest.mark.usefixtures("no_mirror")
+@pytest.mark.parametrize("renames", [[(1, 4)], [(1, 9), (2, 1), (9, 2)]], ids=["a key changes", "keys are swapped"])
+def test_the_children_of_such_a_copy_may_hold_their_parents_key_in_their_own(pair, renames):
+    lines = "head text NOT NULL REFERENCES heads, id text, PRIMARY KEY (head, id)"
+    first = BY_KEY_ROWS.replace("('x', '1'), ('y', '2')", "('1', 'x'), ('2', 'y')")
+    pair.connect({"heads": HEADS, "lines": lines}, first, two_way=False, key_columns={"lines": ["head", "id"]})
+    run(pair, *PARK, *(head(*each) for each in renames), line("x", renames[-1][1]), line("y", 2 if renames[1:] else 3))
+    assert len(pair.transactions()) == 1
 
 
 @pytest.mark.usefixtures("no_mirror")

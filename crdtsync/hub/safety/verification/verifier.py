@@ -201,7 +201,7 @@ class Verifier:
             return False
         if delivery is None:
             return True
-        if delivery.numbers is not None and delivery.numbers.moves.are_open:
+        if delivery.has_open_moves:
             return False  # it is not known yet whose rows they are
         if why_writes_wait(self._pipeline, self.worker.context.witnesses, delivery.flow, to_repair=not flow.inbound):
             return flow.inbound  # the writes wait for the passes over the sources

@@ -67,8 +67,8 @@ def finish_unechoed_move(work: Work, route: Route, key: str, to: str) -> None:
 
     A new record with a deleted one's key inherits the link, and would be deleted if that still claimed the row.
     """
-    places = Places(work, route)
-    for record in work.records(route.flow.entity, places.records_at(key)) if route.exact and not to else ():
+    places, is_logged_deletion = Places(work, route), route.two_way and route.exact and not to
+    for record in work.records(route.flow.entity, places.records_at(key)) if is_logged_deletion else ():
         link = work.link(record, route.link_prefix)
         pending_writes.take_echo(link, EXISTS, True)  # that of the creation may be lost too
         observation.observe(link, route.rules, {EXISTS: False}, link.version, work.clock.time(), own=True)

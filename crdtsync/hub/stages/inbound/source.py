@@ -139,7 +139,7 @@ class Source:
 
     @property
     def has_stream_started(self) -> bool:
-        return "stream" not in self._pages.unstarted
+        return "stream" not in self.workers or "stream" not in self._pages.unstarted
 
     def unread_moment(self) -> float:
         """Return a time that the stream can reach only by a later look at the log, even if the clock was set back."""

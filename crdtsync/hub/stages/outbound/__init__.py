@@ -10,7 +10,7 @@
 | `dues`             | the strategy for what is due; `changes` has another, for every change     |
 | `batches`          | the strategy for what is written together; `ordered` extends it           |
 | `mirror`           | that for a one-way copy, whose foreign keys are off                       |
-| `checked`          | that for a two-way database, which gets the same where it can             |
+| `checked`          | that for any other database, which gets the same where it can             |
 | `backlog`          | which records have changed since a flow's position                        |
 | `first_copy`       | whether a flow has delivered what its sources had at first                |
 | `one_way`          | plans and confirms for a system that is only written to: whole records    |

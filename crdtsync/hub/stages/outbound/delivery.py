@@ -102,7 +102,7 @@ class FlowParts:
     is_ordered: bool  # it is written in transactions
     checks: list[Check]  # it writes nothing while one of these gives a reason
     chores: list[Callable[[], Steps[bool]]]  # they run before each of its turns, and return whether they have more
-    numbers: Numbers | None = None  # of a two-way flow into a system with an exact log
+    numbers: Numbers | None = None  # of its system
 
 
 class Delivery:
@@ -126,6 +126,7 @@ class Delivery:
         self.plans_at_once |= flow.has_subset and not route.two_way  # it has no window to rewind to
         self._parts, self._pipeline, self.planner, self.source = parts, pipeline, parts.planner, parts.source
         self.numbers = parts.numbers
+        self._numbers = self.numbers if self.numbers and self.numbers.covers(flow) else None  # for each delivery
         self.gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
         self.writer = Writer(route, self.gate, self.failures, self.worker, parts.source)
         self.replication = Replication(pipeline, route, self.worker)
@@ -170,7 +171,7 @@ class Delivery:
 
     def settle(self) -> None:
         """Find out what has become of earlier deliveries to its system.  A failure is that of all flows."""
-        if self.numbers is not None:
+        if self.numbers is not None and (self._numbers is not None or self.has_open_moves):
             self.numbers.settle(self.worker)
 
     def reason_to_wait(self) -> Reason | None:
@@ -185,8 +186,8 @@ class Delivery:
         self.failures.look_for_letters()
 
     def close(self) -> None:
-        if self.numbers is not None:
-            self.numbers.note_unanswered(self.flow)
+        if self._numbers is not None:
+            self._numbers.note_unanswered(self.flow)
         self._postponed, self._requested = None, Due()
         self.worker.context.backpressure.note_idle([self.flow.name])
         self.dues.close()
@@ -254,6 +255,11 @@ class Delivery:
         self.is_unfinished = not is_done or self._has_places or self.failures.may_be_cured
 
     # -- renames
+
+    @property
+    def has_open_moves(self) -> bool:
+        """Whether the places may lack moves that a transaction has made in its database."""
+        return self.mover is not None and self.numbers is not None and self.numbers.moves.are_open
 
     @property
     def has_moves(self) -> bool:
@@ -348,8 +354,7 @@ class Delivery:
     def take_places(self, due: Due, keys: list[str]) -> None:
         """Make the keys due that have a place, in a turn whose transaction makes all moves."""
         assert self.mover is not None
-        places = Places(Work(self._pipeline.state), self.route)
-        self.mover.freed = {key: place.change for key in keys if not (place := places.get(key)).is_moving}
+        self.mover.note_due(keys)
         self._has_places, self._is_moving = True, False
         due.keys = list(dict.fromkeys([*due.keys, *keys]))
 
@@ -472,12 +477,12 @@ class Delivery:
     @property
     def has_sent_no_commit(self) -> bool:
         """Return whether a write that has just failed is known to have left nothing.  Ask before `unanswered`."""
-        return self.numbers is not None and self.numbers.has_sent_no_commit(self.flow)
+        return self._numbers is not None and self._numbers.has_sent_no_commit(self.flow)
 
     def unanswered(self, items: list[Item], *, is_undone: bool = False) -> None:
         """`is_undone`: the system is known not to have applied them."""
-        if self.numbers is not None:
-            self.numbers.note_unanswered(self.flow)
+        if self._numbers is not None:
+            self._numbers.note_unanswered(self.flow)
             self.source.note_failed_write(self.flow)
         sent = [item for item in items if not item.error]
         self.planner.unanswered(sent)
@@ -487,8 +492,8 @@ class Delivery:
     @contextmanager
     def _sending(self) -> Iterator[None]:
         with self._blamed():
-            if self.numbers is not None:
-                self.numbers.note_sending(self.flow, self.worker)
+            if self._numbers is not None:
+                self._numbers.note_sending(self.flow, self.worker)
             yield
 
     @contextmanager
@@ -504,8 +509,8 @@ class Delivery:
             self._note_confirmed()
 
     def _note_confirmed(self) -> None:
-        if self.numbers is not None:
-            self.numbers.note_confirmed(self.flow)
+        if self._numbers is not None:
+            self._numbers.note_confirmed(self.flow)
 
     @contextmanager
     def _blamed(self) -> Iterator[None]:

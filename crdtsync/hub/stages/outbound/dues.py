@@ -81,9 +81,6 @@ class RelatedFlows(Protocol):
     def holds_move(self, flow: str, item: Item) -> bool:
         """Return whether a move has to wait, since it would refer to the wrong parent."""
 
-    def move_with_children(self, flow: str, item: Item) -> Result | None:
-        """Make a move that a foreign key has refused, and let the rows below follow.  None if that cannot be done."""
-
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         """Take the rows that are to stay out of the reach of moves and removals, which are by their rows' keys.
 

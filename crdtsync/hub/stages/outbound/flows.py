@@ -117,7 +117,7 @@ class OutboundFlows:
         planner: Planner
         dues: DueSource
         checks: list[Check]
-        numbers = self._numbers if self._numbers.covers(flow) else None
+        numbers = self._numbers
         dependents, has_run = Dependents.of(pipeline.state, route), flow.name in self._have_run
         if flow.deliver == "changes":
             arguments = route, worker, pipeline.change_log, pipeline.lock
@@ -134,7 +134,8 @@ class OutboundFlows:
             else:
                 dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=has_run)
             checks = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
-            checks += [partial((numbers or source).reason_to_wait, flow)] if route.two_way else []
+            log = numbers if numbers.covers(flow) else source
+            checks += [partial(log.reason_to_wait, flow)] if route.two_way else []
             checks += [missing.reason_to_wait] if missing else []
             checks += [partial(source.due_poll, flow)] if route.two_way and flow.schedule else []
         if flow.table_like or (source.tracker.is_used and route.two_way):

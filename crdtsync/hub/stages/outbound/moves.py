@@ -162,7 +162,7 @@ class Mover:
             if batch := {key: item for key, item in items.items() if item.write.deleted == deleted}:
                 self.notice(list(batch))  # to repeat them if a write fails, and to go on from the keys that it frees
                 if batch := batch if related is None else (yield from self._make_way(batch, related)):
-                    yield from self._send(batch, below, related)
+                    yield from self._send(batch, below)
         return True
 
     def divert(self, moves: Mapping[str, str], below: Sequence[CarriedRows]) -> Steps[None]:
@@ -191,6 +191,11 @@ class Mover:
                     if isinstance(self._planner, TwoWay):
                         self._planner.forget_rows(work, [key])
 
+    def note_due(self, keys: list[str]) -> None:
+        """This turn delivers these keys, so it can remove those of their places that say nothing else."""
+        places = Places(Work(self._pipeline.state), self._route)
+        self.freed = {key: place.change for key in keys if not (place := places.get(key)).is_moving}
+
     def delivered(self, keys: Iterable[str]) -> None:
         """Remove the places of those delivered keys that are in `freed`."""
         for some in chunks(sorted(self.freed.keys() & keys), KEYS_AT_ONCE):
@@ -200,13 +205,13 @@ class Mover:
                     Places(work, self._route).delivered(key, self.freed.pop(key))
 
     def end_moves(self, keys: list[str]) -> bool:
-        """End the stored moves of a two-way flow that has read its log.  Return False while one awaits its echo."""
+        """End the stored moves of a flow that has read its log.  Return False while one awaits its echo or a repeat."""
         before = Places(Work(self._pipeline.state), self._route)
         moves = {key: before.get(key).move for key in keys if before.get(key).move or before.get(key).awaits}
         answered = max((move.answered for move in moves.values() if move), default=0)
         if (answered and not self._source.has_read_until(answered)) or any(before.get(key).carried for key in keys):
             return False
-        if any(move and self._awaits_gap(move) for move in moves.values()):
+        if any(move and (not self._route.two_way or self._awaits_gap(move)) for move in moves.values()):
             return False
         for some in chunks(moves.items(), KEYS_AT_ONCE):
             with self._pipeline.work() as work:
@@ -221,7 +226,7 @@ class Mover:
 
     def end_empty_places(self, keys: list[str]) -> None:
         """End the places of rows whose creation never arrived.  A two-way flow knows that once it has read its log."""
-        for some in chunks(keys, KEYS_AT_ONCE):
+        for some in chunks(keys if self._route.two_way else (), KEYS_AT_ONCE):
             # Any unit of work wakes the flow's loop, which calls this in each turn while a row waits for the office.
             if self._never_created(Work(self._pipeline.state), some):
                 with self._pipeline.work() as work:
@@ -449,7 +454,7 @@ class Mover:
             work.atomic = True
             for key, outcome in kept.items():
                 if not isinstance(outcome, RowRecipient):
-                    self.confirm(work, key, batch[key], outcome)
+                    self._confirm(work, key, batch[key], outcome)
                 elif Places(work, self._route).get(key).move is not None:  # or the system has changed the row itself
                     self._give_row_to_recipient(work, key, outcome)
         return {key: item for key, item in batch.items() if key not in kept}
@@ -468,9 +473,7 @@ class Mover:
         else:
             self._planner.pass_row(work, former, recipient.key, recipient.row)
 
-    def _send(
-        self, batch: dict[str, Item], below: Sequence[CarriedRows], related: RelatedFlows | None = None
-    ) -> Steps[None]:
+    def _send(self, batch: dict[str, Item], below: Sequence[CarriedRows]) -> Steps[None]:
         """`batch` is by the rows' present keys."""
         yield from self._writer.keep_rate(len(batch))
         places = Places(Work(self._pipeline.state), self._route)
@@ -480,9 +483,6 @@ class Mover:
         yield from self._replication.wait()
         self._read_unseen_edits([item.write for item in batch.values()])
         results = yield from self._write(list(batch.values()))  # if it fails, the moves stay stored and are repeated
-        for index, item in enumerate(batch.values()):
-            if related is not None and item.write.previous and "foreign key" in results[index].reason.lower():
-                results[index] = related.move_with_children(self._flow.name, item) or results[index]
         self._worker.succeeded()
         given_up = self._hand_over_refused(batch, results)
         with self._pipeline.work() as work:
@@ -491,7 +491,7 @@ class Mover:
                 if key in given_up and Places(work, self._route).records_at(key) == [item.write.key]:
                     self._finish(work, key, item.write.key)
                 else:
-                    self.confirm(work, key, item, result)
+                    self._confirm(work, key, item, result)
         done = {key: result for key, result in zip(batch, results, strict=True) if result.status == "ok"}
         for rows, expected in carried:
             rows.confirm(expected, {key: to for key, to in new_keys.items() if key in done})
@@ -547,7 +547,7 @@ class Mover:
 
     # -- confirm
 
-    def confirm(self, work: Work, key: str, item: Item, result: Result) -> None:
+    def _confirm(self, work: Work, key: str, item: Item, result: Result) -> None:
         places = Places(work, self._route)
         move = places.get(key).move
         if move is None:  # its echo has come already, or the system has changed the row itself

@@ -1,7 +1,8 @@
 """Ends the moves of a transaction by proof; see `records/sent_moves.py`.
 
 The transaction was committed if it has been answered, or if a fence finds its number in the database.  Once that is
-known and the log is read, the places get the moves whose echoes a gap has swallowed.  None is ever sent again.
+known and the log is read, the places get the moves that no echo has brought: those of one-way flows, and those that a
+gap has swallowed.  None is ever sent again.
 
 Until then nothing is planned for the database, and none of its tables is compared.
 """
@@ -25,7 +26,7 @@ from crdtsync.hub.stages.outbound.waves import Step, in_waves
 
 
 class NumberedMoves:
-    """All two-way flows into one database share it."""
+    """All flows into one database share it."""
 
     def __init__(self, pipeline: Pipeline, system: str, source: Source, routes: Sequence[Route]) -> None:
         self._pipeline, self._source, self._routes = pipeline, source, routes
@@ -33,6 +34,7 @@ class NumberedMoves:
         # Any other is that of a node which was cut off, and this one has gone on from the places without its moves.
         self._own = self._stored.number
         self._known_at: float | None = None  # when the outcome became known.  None if only a fence can show it
+        self.is_sent = False  # the database has been asked to commit
 
     @property
     def are_open(self) -> bool:
@@ -45,7 +47,7 @@ class NumberedMoves:
         return number if number != self._own or self._known_at is None else 0
 
     def begin(self, number: int, moves: Mapping[str, Mapping[str, str]]) -> None:
-        self._own, self._known_at = number, math.inf
+        self._own, self._known_at, self.is_sent = number, math.inf, False
         self._stored.begin(number, moves)
 
     def note_committed(self) -> None:
@@ -53,12 +55,9 @@ class NumberedMoves:
         self._pipeline.state.node.sync()  # the next delivery replaces the number in the database
         self._known_at = self._source.unread_moment()
 
-    def note_unanswered(self) -> None:
-        self._known_at = None
-
-    def note_undone(self) -> None:
-        self._known_at = 0
-        self.end_if_read()
+    def give_up(self) -> None:
+        """The transaction is not tried again, and has got no answer that it is committed."""
+        self._known_at = None if self.is_sent else 0
 
     def note_found(self, numbers: Collection[int]) -> None:
         """Call it with the database's numbers, before a fence replaces them."""
@@ -95,7 +94,7 @@ class NumberedMoves:
             with self._pipeline.work() as work:
                 work.atomic = True
                 for _, key, to in some:
-                    if is_committed and _has_row(work, route, key):
+                    if is_committed and (not route.two_way or _has_row(work, route, key)):
                         finish_unechoed_move(work, route, key, to)
                     Places(work, route).abandon_move(key)
                     self._stored.note_shown(work, route, key, to)

@@ -7,6 +7,8 @@
 - A number that has gone back, or is of an unknown term, opens a gap.  That waits for the log too, since the stream
   and `rules/identity` notice most restores, and know more about them.
 
+A transaction that changes keys has a number in a one-way flow too; see `numbered_moves.py`.
+
 A system that cannot store numbers has no fence, and any write to it that lacks a result may have been applied.
 """
 
@@ -20,6 +22,7 @@ from functools import partial
 from typing import NamedTuple
 
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.mirrors import copying_flows
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Fenced, Sender
 from crdtsync.hub.recovery import restored_hub
@@ -67,7 +70,7 @@ class _Writer(Sender):
         series = self._series
         with series.lock:
             self.taken = self.reserved or series.take()
-            is_numbered = series.hub and self.sending
+            is_numbered = series.hub and (self.sending or self.reserved)
             return [DeliveryNumber(series.hub, self.place, self.least, self.taken)] if is_numbered else []
 
     @contextmanager
@@ -80,7 +83,8 @@ class _Writer(Sender):
         with self._series.lock:
             for number in numbers:
                 self.least = max(self.least, number.value)
-                self._series.stored.note_committed(number)
+                if self.sending:  # nothing would compare it in time with that of a database that is only written
+                    self._series.stored.note_committed(number)
 
     def delegate(self) -> Sequence[DeliveryNumber]:
         numbers = self._take()
@@ -113,7 +117,8 @@ class Numbers:
         self._known_at_start = {0, self._stored.term * PER_TERM, *self._stored.committed(self._hub_id()).values()}
         self._reserved = 0  # the number of the last fence
         self._mismatch_at: float | None = None  # when a fence found one
-        self.moves = NumberedMoves(pipeline, system, source, [pipeline.routes[flow.name] for flow in self._flows])
+        routes = [pipeline.routes[flow.name] for flow in copying_flows(pipeline.config, system)]
+        self.moves = NumberedMoves(pipeline, system, source, routes)
 
     def covers(self, flow: Flow) -> bool:
         route = self._pipeline.routes[flow.name]
@@ -172,6 +177,11 @@ class Numbers:
     # -- a transaction that changes keys
 
     @property
+    def needs_first_fence(self) -> bool:
+        """A database that has only one-way flows gets its first fence once a transaction has moves."""
+        return self._is_starting
+
+    @property
     def are_stored(self) -> bool:
         """Whether the database stores the numbers."""
         return bool(self._series.hub)
@@ -186,11 +196,12 @@ class Numbers:
     @contextmanager
     def sending_moves(self, worker: Worker, number: int) -> Iterator[None]:
         writer = self._writers[(worker.lender or worker).lane]
-        writer.reserved = number
+        worker.connector.delivery_numbers().sender, writer.reserved = writer, number
         try:
             yield
         finally:
             writer.reserved = 0
+            self.moves.is_sent |= writer.taken == number
 
     # -- fences
 

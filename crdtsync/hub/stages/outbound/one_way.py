@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from functools import partial
 
 from xxhash import xxh3_64_hexdigest
@@ -65,6 +65,7 @@ class OneWay:
         self._dependents = Dependents.of(pipeline.state, route)
         self._is_compared = bool(flow.restriction) and connector_can(pipeline.config, flow.system, "scan")
         self.is_mirror = False  # its rows get their new keys with their values, and have no places; see `mirror/`
+        self.moving_along: Set[str] = set()  # the keys whose rows get there in the transaction that is being planned
         self._id = state.digest(flow.name)[:8]
         self._packs = connector_class(pipeline.config.systems[flow.system].type).takes_packed_writes(flow)
 
@@ -84,7 +85,7 @@ class OneWay:
         # After the rows, so that a rename which they show is noticed.  Only this task removes the last place.
         if self._route.moves_rows and not self.is_mirror and Places(Work(self._pipeline.state), self._route).any:
             with self._pipeline.lock:
-                keys, placed = Places(Work(self._pipeline.state), self._route).writable(keys)
+                keys, placed = Places(Work(self._pipeline.state), self._route).writable(keys, self.moving_along)
                 rows = read(keys)
         # Targets that compare versions or ids must not take a forced write for a repeat.
         extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
@@ -206,9 +207,16 @@ class OneWay:
 
     def doubt(self, keys: Sequence[str]) -> None:
         """Forget what was sent under these keys, since other rows may be moved there."""
+        self._remember(keys, IN_DOUBT)
+
+    def forget(self, keys: Sequence[str]) -> None:
+        """The rows have left these keys."""
+        self._remember(keys, "" if self._unnoted else None)
+
+    def _remember(self, keys: Sequence[str], digest: str | None) -> None:
         if self._remembers and keys:
             work = Work(self._pipeline.state)
-            work.late.update(dict.fromkeys(map(self._sent_key, keys), IN_DOUBT))
+            work.late.update(dict.fromkeys(map(self._sent_key, keys), digest))
             self._pipeline.committer.commit(work)
 
     def sending(self, items: list[Item]) -> None:

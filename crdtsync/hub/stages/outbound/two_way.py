@@ -93,9 +93,7 @@ class TwoWay:
         with self._pipeline.work() as work:
             self._outdated_edits.carry_over(work, keys)
             records = work.entity(self._flow.entity)
-            keys, plan.placed = Places(work, self._route).writable(keys)
-            if self.moving_along:
-                keys = list(dict.fromkeys([*keys, *filter(self.moving_along.__contains__, plan.placed)]))
+            keys, plan.placed = Places(work, self._route).writable(keys, self.moving_along)
             records.load(keys)
             keys = self._without_waiting_removals(work, keys)
             for key in keys if self._expects_stamps else ():

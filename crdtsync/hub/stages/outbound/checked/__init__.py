@@ -4,9 +4,8 @@ It is for the transactions that no order of writes may get through: those that c
 rows refer to.  The check fails if this database has a row that the source did not know of, such as a new child
 of a deleted parent.  Only the foreign key's own action is right for that row, so `ordered/` then takes over.
 
-`ordered/` is also needed where foreign keys cannot be turned off, and for the keys of a one-way flow, which has no
-echo to show whether a swap was committed.  Rows take its detours here too, since a two-way row that was deleted and
-inserted again, as in a mirror, would lose an edit that the hub has yet to read.
+`ordered/` is also needed where foreign keys cannot be turned off.  Rows take its detours here too, since a two-way row
+that was deleted and inserted again, as in a mirror, would lose an edit that the hub has yet to read.
 
 | module        | job                                                                       |
 |---------------|---------------------------------------------------------------------------|

@@ -1,12 +1,12 @@
-"""The strategy for a database that is no mirror.  If all flows are two-way, a transaction has its changes of keys."""
+"""The strategy for a database that is no mirror.  A transaction has the changes of keys of its flows."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from functools import cached_property, partial
+from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 
 from crdtsync.hub.config.checks import connector_can
-from crdtsync.hub.config.mirrors import copying_flows, pace
+from crdtsync.hub.config.mirrors import written_apart
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
@@ -16,6 +16,7 @@ from crdtsync.hub.stages.outbound.checked.referrers import Referrers
 from crdtsync.hub.stages.outbound.checked.transaction import CheckedTransaction
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.numbers import Numbers
+from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.grouping import Grouping
 from crdtsync.hub.stages.outbound.ordered.moving_parents import parent_keys
 from crdtsync.hub.stages.outbound.ordered.reused_values import creation_of
@@ -35,44 +36,54 @@ class CheckedGrouping(Grouping):
     _moving: CheckedTransaction | None = None  # the batch that has taken them, until it is written
     _failures = 0  # of transactions with moves, in a row
     _ordered_until = 0.0
+    _wants_numbers = False
+
+    def prepare_turn(self) -> None:
+        super().prepare_turn()
+        if self._wants_numbers:
+            self._numbers.settle(self._worker)
 
     def _take_changes(self, dues: Dues, *, is_time: bool) -> bool:
         """The places show the old keys until the echoes are read, so nothing can be planned before."""
-        if self._numbers and not self._numbers.moves.end_if_read():
-            for each, due in dues.items():
-                each.postpone_all(due)
+        if not self._end_moves():
+            self._postpone(dues)
             return False
-        unread = self._pipeline.unread_moves
-        # After a restart or a write without an answer, a flow has a reason to wait until its echoes are read.
-        if unread.is_about(self._worker.system) and not any(each.reason_to_wait() for each in self._system):
-            unread.end()
         return super()._take_changes(dues, is_time=is_time)
 
+    def _end_moves(self) -> bool:
+        if not self._numbers.moves.end_if_read():
+            return False
+        if self._pipeline.unread_moves.is_about(self._worker.system):
+            self._pipeline.unread_moves.end()
+        return True
+
+    def _postpone(self, dues: Dues) -> None:
+        self.finder.stay(dues)
+        for each, due in dues.items():
+            each.postpone_all(due)
+
     def _renaming(self, dues: Dues) -> list[Delivery]:
-        if self._numbers is None:
-            return super()._renaming(dues)
+        if self._numbers.moves.are_open:
+            return []
         self._pipeline.follow_renames()
         self._moves, work = {}, Work(self._pipeline.state)
         placed = {each: each.mover for each in dues if each.mover and Places(work, each.route).any}
-        if self._numbers.moves.are_open:
-            return []
-        if not (placed and self._numbers.are_stored) or self._clock.monotonic() < self._ordered_until:
+        self._wants_numbers = bool(placed) and not self._numbers.are_stored
+        if not placed or self._clock.monotonic() < self._ordered_until or not self._can_move_along(placed, dues):
             return super()._renaming(dues)
-        if not self._is_between and all(each.writes_present for each in dues):
+        if not self._is_between or self.has_met_open_span:
             return []
+        if self._numbers.needs_first_fence:
+            return self._leave_to_next_turn(dues)
         found = {each: Moves(self._pipeline, each, mover) for each, mover in placed.items()}
-        is_whole = all(due.is_all and each.writes_present and not due.pages for each, due in dues.items())
-        if not (is_whole and all(moves.find() for moves in found.values())):
+        is_whole = all(due.is_all and not due.pages for due in dues.values())
+        if not (is_whole and self._numbers.are_stored and all(moves.find() for moves in found.values())):
             return super()._renaming(dues)
         if handing := [each for each, moves in found.items() if moves.hands_keys_over]:
             if not all(map(self._can_hold_renames, handing)):
                 return super()._renaming(dues)
             if self._pipeline.unread_moves.holds_up(self._worker.system):
-                for each, due in dues.items():
-                    each.postpone_all(due)
-                self._places.note_postponed()
-                self._is_between = False
-                return []
+                return self._leave_to_next_turn(dues)
             self._pipeline.unread_moves.begin(self._worker.system)
         for each, moves in found.items():
             each.take_places(dues[each], moves.keys)
@@ -81,13 +92,22 @@ class CheckedGrouping(Grouping):
         self._moves = {each.flow.name: moves for each, moves in found.items() if moves.new_keys}
         return []
 
-    @cached_property
-    def _numbers(self) -> Numbers | None:
-        """None unless one transaction has all flows, and echoes show where its moves have left the rows."""
-        config = self._pipeline.config
-        flows = copying_flows(config, self._worker.system)
-        is_one = all(config.two_way(flow) and not flow.rate and pace(flow) == pace(flows[0]) for flow in flows)
-        return self._system[0].numbers if is_one else None
+    def _leave_to_next_turn(self, dues: Dues) -> list[Delivery]:
+        self._postpone(dues)
+        self._places.note_postponed()
+        self._is_between = False
+        return []
+
+    @property
+    def _numbers(self) -> Numbers:
+        assert self._system[0].numbers is not None
+        return self._system[0].numbers
+
+    def _can_move_along(self, placed: Iterable[Delivery], dues: Dues) -> bool:
+        """Whether the turn can write these flows as they are now, together with all that foreign keys tie to them."""
+        related = self._read_tables().relatives(each.flow.name for each in placed)
+        is_apart = written_apart([each.flow for each in self._system if each.flow.name in related])
+        return not is_apart and all(map(_can_write_present, dues))
 
     def _can_hold_renames(self, delivery: Delivery) -> bool:
         """Whether this node makes all renames of a flow's records, and for logs that can wait; see `UnreadMoves`."""
@@ -114,15 +134,20 @@ class CheckedGrouping(Grouping):
         return iter([Piece(keys, {each.flow.name: due.forced for each, due in dues.items() if due.forced})])
 
     def _begin(self, dues: Dues, piece: Piece) -> None:
-        planners = {each.flow.name: each.planner for each in dues if isinstance(each.planner, TwoWay)}
-        moves = self._moves
+        moves, planners = self._moves, {each.flow.name: each.planner for each in dues}
+        moving = {flow: planner for flow in moves if isinstance(planner := planners[flow], OneWay | TwoWay)}
         try:
-            for flow in moves:
-                planners[flow].moving_along = moves[flow].plan()
+            for flow, planner in moving.items():
+                moves[flow].plan()
+                planner.moving_along = moves[flow].arriving
             super()._begin(dues, piece)
         finally:
-            for flow in moves:
-                planners[flow].moving_along = set()
+            for planner in moving.values():
+                planner.moving_along = set()
+
+    def _plans_at_once(self, delivery: Delivery) -> bool:
+        """A record that is read later could have got another key than its row is about to get."""
+        return self._moving is not None or super()._plans_at_once(delivery)
 
     def batch(self, dues: Dues, attempts: Attempts) -> Batch:
         batch = super().batch(dues, attempts)
@@ -131,14 +156,14 @@ class CheckedGrouping(Grouping):
         batch.referrers = Referrers(self._pipeline, batch.tables, self._system)
         batch.unread_moves = self._pipeline.unread_moves
         batch.moves, self._moves = self._moves, {}
-        if batch.moves and self._numbers:
+        if batch.moves:
             new_keys = {batch.parts[flow].delivery.route.places: each.new_keys for flow, each in batch.moves.items()}
             batch.numbered = partial(self._numbers.sending_moves, self._worker, self._numbers.begin_moves(new_keys))
             self._pipeline.state.node.sync()  # a node that lacked the moves would take the echoes for the application's
             self._moving = batch
         for flow, moves in batch.moves.items():
-            part = batch.parts[flow]
-            part.moving, part.awaits_standby = moves.rows, part.delivery.replication.holds_creations
+            batch.parts[flow].moving = moves.rows
+            batch.parts[flow].awaits_standby = not self._pipeline.layouts.standing.alone
         return batch
 
     def sets_aside(self, batch: Batch) -> bool:
@@ -156,24 +181,28 @@ class CheckedGrouping(Grouping):
 
     def note_written(self, batch: Batch) -> None:
         assert isinstance(batch, CheckedTransaction)
-        if batch.moves and self._numbers:
+        if batch.moves:
             self._failures, self._moving = 0, None
             self._numbers.moves.note_committed()
+            with self._pipeline.lock:
+                for moves in batch.moves.values() if self._end_moves() else ():
+                    moves.note_ended()
         super().note_written(batch)
 
     def close(self) -> None:
         """Let the other logs go on if no row has moved.  They would else wait for as long as a row is locked."""
         super().close()
         batch, self._moving = self._moving, None
-        if batch is None or self._numbers is None:
-            return
-        if self._worker.stopping or not (batch.has_given_way or batch.has_failed):
-            self._numbers.moves.note_unanswered()
-            return
-        with self._pipeline.lock:
-            self._numbers.moves.note_undone()
-            if self._pipeline.unread_moves.is_about(self._worker.system):
-                self._pipeline.unread_moves.end()
+        if batch is not None:
+            self._numbers.moves.give_up()
+            with self._pipeline.lock:
+                if not self._worker.stopping:  # otherwise a successor may be writing the places
+                    self._end_moves()
 
     def cures(self, dues: Dues) -> Iterator[Piece]:
-        return iter(()) if self._numbers and self._numbers.moves.are_open else super().cures(dues)
+        return iter(()) if self._numbers.moves.are_open else super().cures(dues)
+
+
+def _can_write_present(delivery: Delivery) -> bool:
+    """A one-way flow does so with a window that reaches the end of the change log."""
+    return delivery.writes_present if delivery.route.two_way else delivery.first_copy.is_done

@@ -1,11 +1,11 @@
-"""Moves all rows of a two-way table that are out of place, in one transaction.
+"""Moves all rows of a table that are out of place, in one transaction.
 
-Each move is an update, so that its echo tells where the row is.  `numbered_moves.py` ends those that have no echo.
+Each move is an update, so that a row keeps its own columns and its unread edits.  `numbered_moves.py` ends the moves.
 """
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import filterfalse, islice
 
 from crdtsync.hub.connector import BrokenReference, Write
 from crdtsync.hub.kit.batching import chunks, within_size
@@ -17,6 +17,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.moves import KEY_CHARACTERS_AT_ONCE, KEYS_AT_ONCE, Mover
+from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.transaction import DeadEnd
 from crdtsync.hub.stages.outbound.ordered.window import RECORDS_MAX
 from crdtsync.hub.stages.outbound.waves import in_the_way, in_waves
@@ -29,6 +30,8 @@ class Moves:
         self._pipeline, self._delivery, self._mover = pipeline, delivery, mover
         self.keys: list[str] = []  # all that have a place
         self.new_keys: dict[str, str] = {}  # by a row's present key.  Empty if the row is to be removed
+        self.arriving: set[str] = set()  # of those with a place, the keys that may be written after the moves
+        self._unwritten: set[str] = set()  # the keys under which a one-way flow has never written a row
         self.was_refused = False  # the database has refused one of them before
         self._waves: list[dict[str, Item]] = []  # by the rows' keys before each
         self._parked: set[str] = set()  # the first keys of the rows that wait under spare ones
@@ -58,14 +61,19 @@ class Moves:
         records = Work(self._pipeline.state).records(self._delivery.flow.entity, list(self.new_keys))
         return bool(in_the_way(self.new_keys)) or any(record.merged.exists for record in records)
 
-    def plan(self) -> set[str]:
-        """Return the keys that may be written after the moves."""
+    def plan(self) -> None:
+        if isinstance(planner := self._delivery.planner, OneWay):
+            self._unwritten = set(filterfalse(planner.may_have, self.new_keys))
+            planner.doubt([each for move in self._of_rows().items() for each in move if each])
         self._plan_waves()
         first = {key: item.write for wave in self._waves[::-1] for key, item in wave.items() if not item.error}
         self.rows = [Write(key, write.previous or write.key_data, {}, {}) for key, write in first.items()]
         self._reserve_free_keys()
         records = Work(self._pipeline.state).records(self._delivery.flow.entity, self.keys)
-        return {record.key for record in records if record.merged.exists}
+        self.arriving = {record.key for record in records if record.merged.exists}
+
+    def _of_rows(self) -> dict[str, str]:
+        return {key: to for key, to in self.new_keys.items() if key not in self._unwritten}
 
     def _reserve_free_keys(self) -> None:
         """A rename must not give such a key to another row meanwhile.  `UnreadMoves` protects the other keys."""
@@ -82,7 +90,7 @@ class Moves:
         work, mover = Work(self._pipeline.state), self._mover
         self._waves = [
             {key: mover.item(work, key, to, present=present) for key, present, to in wave}
-            for wave in in_waves(self.new_keys, self._park)
+            for wave in in_waves(self._of_rows(), self._park)
         ]
 
     def _park(self, key: str) -> str:
@@ -97,7 +105,8 @@ class Moves:
                 self._pipeline.unread_moves.note_progress()
                 items = [wave[key] for key in keys]
                 for key, item, result in zip(keys, items, self._delivery.send(items), strict=True):
-                    if result.status != "ok" or not (item.write.deleted or result.event):
+                    is_missing = self._delivery.route.two_way and not (item.write.deleted or result.event)
+                    if result.status != "ok" or is_missing:
                         if key in self._parked and self._spare_kind + 1 < spare_keys.ATTEMPTS:
                             self._choose_other_spare_keys()
                             raise DeadEnd
@@ -108,3 +117,9 @@ class Moves:
         self._spare_kind += 1
         with self._pipeline.lock:
             self._plan_waves()
+
+    def note_ended(self) -> None:
+        """The places have the moves of this turn, so a one-way flow need not deliver their records again."""
+        if isinstance(planner := self._delivery.planner, OneWay):
+            self._mover.note_due(self.keys)
+            planner.forget([key for key in self._of_rows() if key not in self.arriving])

@@ -7,8 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import chain
 
-from crdtsync.hub.connector import BrokenReference, Connector, Result, TransactionRefused, Unavailable
-from crdtsync.hub.kit.row_locks import lock_behind
+from crdtsync.hub.connector import BrokenReference, Connector, Result, TransactionRefused
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.unread_moves import UnreadMoves
@@ -26,7 +25,6 @@ class CheckedTransaction(Transaction):
     moves: Mapping[str, Moves]  # by flow
     numbered: Callable[[], AbstractContextManager[None]] = nullcontext  # in it, a commit has the number of the moves
     has_failed = False  # its moves have to be made apart, so it has left nothing and is not tried again
-    has_given_way = False  # its last attempt has met a lock, and has left nothing
     _is_unchecked = False
 
     @property
@@ -66,27 +64,23 @@ class CheckedTransaction(Transaction):
             obstacle = connector().mirror_obstacle(self.flows)
             for part in self.parts.values():
                 part.delivery.failures.obstacle = obstacle
-            with self.numbered():
-                if not obstacle and self._commit_unchecked(connector()):
-                    return
+            if not obstacle and self._commit_unchecked(connector()):
+                return
         if self.moves:
             self.has_failed = self.is_postponed = True
         else:
             super()._commit_all(connector)
 
     def _commit_unchecked(self, connector: Connector) -> bool:
-        self._is_unchecked, self._deferring, self.has_given_way = True, None, False
+        self._is_unchecked, self._deferring = True, None
         try:
             for _ in range(RESTARTS_MAX):
                 with suppress(DeadEnd), connector.without_foreign_keys(checks_references=True):
-                    with connector.transaction():
+                    with self.numbered(), connector.transaction():
                         self._write_unchecked(connector)
                     return True
         except (BrokenReference, TransactionRefused):
             pass
-        except Unavailable as error:
-            self.has_given_way = lock_behind(error) is not None
-            raise
         finally:
             self._is_unchecked = False
         self._no_detour.clear()
@@ -94,9 +88,11 @@ class CheckedTransaction(Transaction):
 
     def _write_unchecked(self, connector: Connector) -> None:
         self._begin(connector)
-        self._delete_rows(items := self._items())
+        items = self._items()
+        self._delete_rows({flow: self._in_place(flow, some) for flow, some in items.items()})
         for moves in self.moves.values():
             moves.write()
+        self._delete_rows(items if self.moves else {})
         self._write_rows(items)
         self._repeat()
         self._take_detours()
@@ -106,6 +102,11 @@ class CheckedTransaction(Transaction):
             raise BrokenReference("A row needs one that the batch lacks.")
         if self.referrers.has_stranger(self.parts, {flow: moves.new_keys for flow, moves in self.moves.items()}):
             raise BrokenReference("A row would get another parent.")
+
+    def _in_place(self, flow: str, items: list[Item]) -> list[Item]:
+        """Return the items whose keys mean the same rows before the moves as after them."""
+        arriving = self.moves[flow].arriving if flow in self.moves else ()
+        return [item for item in items if item.write.key not in arriving]
 
     def _call(self, part: Part, items: list[Item]) -> list[Result]:
         if self.moves:

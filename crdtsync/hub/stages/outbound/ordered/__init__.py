@@ -26,7 +26,6 @@
 | `reused_values`    | which writes wait while a deleted parent's unique value is passed on  |
 | `carried_references` | which rows must not follow their parent to its new unique value     |
 | `staying_rows`     | spares the rows that a parent's removal or move must not take along   |
-| `lacking_cascades` | changes a key whose foreign keys lack `ON UPDATE CASCADE`             |
 | `disputed_parents` | holds back a row whose parent's key may be another row's there        |
 | `moving_turns`     | whether a turn changes keys, or writes its records                    |
 | `detours`          | the preliminary writes that break a cycle                             |

@@ -34,7 +34,6 @@ from crdtsync.hub.stages.outbound.batches import Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import RowRecipient
 from crdtsync.hub.stages.outbound.ordered.keyless_children import KeylessChildren
-from crdtsync.hub.stages.outbound.ordered.lacking_cascades import LackingCascades
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents, parent_keys
 from crdtsync.hub.stages.outbound.ordered.reused_values import creation_of, waiting_rows
 from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts_of
@@ -67,7 +66,6 @@ class StayingRows:
         self._store, self._tables, self._parents = store, tables, MovingParents(store, tables, deliveries)
         self._deliveries, self._dues = {each.flow.name: each for each in deliveries}, dues
         self._keyless = KeylessChildren(store, tables, self._deliveries, dues)
-        self._lacking = LackingCascades(store, tables, self._deliveries)
 
     def holds_move(self, flow: str, item: Item) -> bool:
         """Parents move first, unless a removal keeps them waiting."""
@@ -80,9 +78,6 @@ class StayingRows:
 
     def keyless_deleted_until(self, flow: str) -> float:
         return self._keyless.deleted_until(flow)
-
-    def move_with_children(self, flow: str, item: Item) -> Result | None:
-        return self._lacking.move(flow, item)
 
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         parent, table = self._deliveries[flow], self._tables[flow]
@@ -213,11 +208,10 @@ class StayingRows:
         """Let rows refer to the keys or values that their parents' rows have now."""
         work, mapper, own_key = Work(self._store), child.route.mapper, set(self._tables[child.flow.name].key)
         moves, updates = dict[str, str](), defaultdict[str, Data](dict)
-        follows = any(row.reference.follows_key or self._lacking.can_carry(child, row.reference) for row in rows[:1])
         for row in rows:
             present, former, reference = parents[row.parent], removals[row.leaving], row.reference
             has_moved = self._deliveries[reference.parent].route.mapper.key(present) == row.parent
-            if not follows and (self._is_by_value(child, reference) or not has_moved):
+            if not reference.follows_key and (self._is_by_value(child, reference) or not has_moved):
                 continue  # the row would keep its parent from getting the final key or value
             values = {
                 column: present[name]
