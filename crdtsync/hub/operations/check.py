@@ -11,7 +11,7 @@ from dataclasses import replace
 from itertools import chain
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import load, mirrors, wildcards
+from crdtsync.hub.config import load, wildcards
 from crdtsync.hub.config.added import extended
 from crdtsync.hub.config.checks import connector_with_state, keys_of, without_listener
 from crdtsync.hub.config.columns import TYPE_NAMES
@@ -31,6 +31,7 @@ from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import TableDefinition, one_look
 from crdtsync.hub.kit.identities import Identity
+from crdtsync.hub.operations.foreign_keys import foreign_key_problems
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.rules import uncopied
 from crdtsync.hub.rules.identity import mix_ups
@@ -274,16 +275,6 @@ def _as_error_if_held(connector: Connector, problem: Problem) -> Problem:
     return replace(problem, warning=not (table and hold_for_shared_key(flow, table, catalogue)))
 
 
-def _missing_privilege(config: HubConfig, connector: Connector) -> list[Problem]:
-    """It is a warning, since the hub can also write with foreign keys."""
-    name = connector.system.name
-    two_way = filter(config.two_way, mirrors.copying_flows(config, name))
-    others = {source for flow in two_way for source in mirrors.sources_of(config, flow)} - {name}
-    has_twin = any(is_database(config.whole, other) for other in others)
-    obstacle = connector.mirror_obstacle([]) if has_twin or mirrors.may_be_mirror(config, name) else ""
-    return [Problem(obstacle, warning=True)] if obstacle else []
-
-
 def _system(
     config: HubConfig, name: str, connect: bool, answers: dict[str, Identity]
 ) -> tuple[list[Problem], list[tuple[Flow, str]]]:
@@ -315,7 +306,7 @@ def _system(
                     found.append(problem)
             seen = connector.seen_by_check()
             found += [Problem(text, warning=True) for text in foresee(config, None, connector)[1]] if connect else []
-            found += _missing_privilege(config, connector) if connect else []
+            found += foreign_key_problems(config, connector) if connect else []
             found += connector.check_fence() if connect and has_leases else []
             if connect and (identity := identify(connector)) is not None:
                 found += mix_ups.shared_tables(config, name, identity, answers)

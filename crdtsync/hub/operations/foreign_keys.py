@@ -1,0 +1,47 @@
+"""The part of `hub check` that refuses a database whose foreign keys could keep a source's transaction out for good.
+
+Some transactions pass in no order of writes.  The hub makes those with foreign keys off, and in all related tables at
+once; see `stages/outbound/checked/`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from crdtsync.hub.config import mirrors
+from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.connector import Connector, Problem
+from crdtsync.hub.kit.catalogue import ForeignKey
+from crdtsync.hub.spec import Flow, HubConfig
+
+
+def foreign_key_problems(config: HubConfig, connector: Connector) -> Iterator[Problem]:
+    """Raises Unavailable."""
+    system = connector.system.name
+    flows = mirrors.copying_flows(config, system)
+    sources = {source for flow in flows for source in mirrors.sources_of(config, flow)} - {system}
+    has_source_database = any(is_database(config.whole, source) for source in sources)
+    if not (has_source_database and connector_can(config, system, "without_foreign_keys")):
+        return
+    keys = list(_keys_between(connector, flows))
+    has_keys = bool(keys) or any(flow.schema == "whole" and flow.foreign_keys for flow in flows)
+    if privilege := connector.mirror_obstacle([]):
+        yield Problem(privilege, warning=not has_keys)  # it also lets a transaction swap keys in one step
+    for child, key, parent in keys:
+        if key.on_update != "CASCADE" and (reason := mirrors.written_apart([parent, child])):
+            yield Problem(
+                f"{reason} So no transaction could change a key of {parent.resource} together with the rows of "
+                f"{child.resource} that refer to it. Give these flows the same `tier` and `schedule` and no `rate`, "
+                f"or give the foreign key on {', '.join(key.columns)} ON UPDATE CASCADE.",
+                child,
+            )
+
+
+def _keys_between(connector: Connector, flows: Sequence[Flow]) -> Iterator[tuple[Flow, ForeignKey, Flow]]:
+    """Yield each foreign key between the tables of these flows, after its own flow and before its parent's."""
+    catalogue = connector.catalogue()
+    tables = [(flow, table) for flow in flows if (table := catalogue.table(flow.resource))]
+    parents = {table.name: flow for flow, table in tables}
+    for flow, table in tables:
+        yield from ((flow, key, parents[key.table]) for key in table.foreign_keys if key.table in parents)
