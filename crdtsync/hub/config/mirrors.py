@@ -41,10 +41,7 @@ def is_one_way_copy(config: HubConfig, system: str) -> bool:
 def why_no_mirror(config: HubConfig, system: str) -> str:
     """Return why a one-way copy needs its foreign keys while it is written, or an empty string."""
     flows = copying_flows(config, system)
-    first_flows: dict[tuple[str, str], Flow] = {}
     for flow in flows:
-        if (other := first_flows.setdefault((flow.entity, flow.resource), flow)) is not flow:
-            return f"The flows {other.name} and {flow.name} write the same table, and could undo each other's writes."
         if is_local(config, flow.entity):
             return f"The entity {flow.entity} has local ids."
         if flow.restriction is not None and flow.restriction.purposes:
@@ -57,8 +54,11 @@ def why_no_mirror(config: HubConfig, system: str) -> str:
 
 
 def written_apart(flows: Sequence[Flow]) -> str:
-    """Return why no transaction has all of these flows into a database, or an empty string."""
+    """Return why one transaction cannot make all moves of these flows into a database, or an empty string."""
+    first_flows: dict[tuple[str, str], Flow] = {}
     for flow in flows:
+        if (other := first_flows.setdefault((flow.entity, flow.resource), flow)) is not flow:
+            return f"The flows {other.name} and {flow.name} write the same table, and could undo each other's writes."
         if flow.rate:
             return f"The flow {flow.name} has a `rate`."
         if pace(flow) != pace(flows[0]):

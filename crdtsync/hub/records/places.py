@@ -197,8 +197,11 @@ class Places:
         count = (self._work.cached(self._count) or 0) + (place != ORDINARY) - (self.get(key) != ORDINARY)
         if self._work.is_copied(self._route.flow.entity):
             self._copy(key, place)
-        self._work.late[self._prefix + key] = None if place == ORDINARY else place
-        self._work.late[self._count] = count or self._recount() or None
+        if place == ORDINARY and not self._work.stored(self._count) and not self._work.place_copies:
+            self._work.late.pop(self._prefix + key, None)  # it has come and gone within this unit
+        else:
+            self._work.late[self._prefix + key] = None if place == ORDINARY else place
+        self._work.late[self._count] = count or (self._work.stored(self._count) and self._recount()) or None
 
     def _copy(self, key: str, place: Place) -> None:
         earlier = self._work.place_copies.get(self._prefix + key)

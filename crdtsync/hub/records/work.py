@@ -298,6 +298,7 @@ class Work:
 
     def _begin(self) -> None:
         self.atomic = False  # commit it in one batch
+        self.is_joining_steps = False  # until its next flush; see `end_step`
         self.entities: dict[str, EntityWork] = {}
         self.before_deletion: dict[str, bytes] = {}  # by the key of their row: links that this page has seen deleted
         self.early: dict[str, Any] = {}  # rows to write before the records, because a repeat of them is harmless
@@ -312,10 +313,15 @@ class Work:
     def flush(self, *, atomic: bool = False) -> None:
         """Merge and commit all so far, and go on with an empty unit.  Records and links from before are out of date."""
         assert self._finish is not None
-        self.atomic = atomic
+        self.atomic = atomic or self.is_joining_steps
         self._finish(self)
         self.flushes += 1
         self._begin()
+
+    def end_step(self, *, atomic: bool = False) -> None:
+        """`flush`, unless the caller knows that the steps concern different records, and commits them all at once."""
+        if not self.is_joining_steps:
+            self.flush(atomic=atomic)
 
     def entity(self, name: str) -> EntityWork:
         found = self.entities.get(name)
@@ -372,6 +378,10 @@ class Work:
         """Like `get`, for a row that is asked for often."""
         if key in self.late or key in self.early:
             return self.get(key)
+        return self.stored(key, decode)
+
+    def stored(self, key: str, decode: Callable[[bytes], Any] = codec.unpack) -> Any:
+        """Like `cached`, but without this unit's changes."""
         if key not in self._read:
             self._read[key] = self.state.rows.load(key, decode)
         return self._read[key]

@@ -70,11 +70,12 @@ class SqlConnector(Connector, CanLookUp, CanMirror):
                 with closing(Cascade(db, table, doomed, reads_all=False)) as cascade:
                     counts = cascade.counts()
             keys, whole = sql.key_columns(flow), list[WholeRow | None]([None] * len(writes))
+            multiset = self._multiset(db, flow) if flow.is_keyless else None
             for index, rows in found.items():
                 data = db.data(table, flow.resource, rows[0])
                 content = _own_content(table, keys, rows)
-                if flow.is_keyless:
-                    data, content = self._multiset(db, flow).named(data, len(rows)), _copies_content(db, table, rows)
+                if multiset is not None:
+                    data, content = multiset.named(data, len(rows)), _copies_content(db, table, rows)
                 whole[index] = WholeRow(data, content, dict(counts.get(index, {})), may_cascade)
             return whole
 

@@ -1,7 +1,7 @@
 """Carries out what follows when a system's row has left its key.
 
 That touches several records, so it is an atomic unit of work of its own: the page is committed up to the event, and
-goes on afterwards.
+goes on afterwards.  Consecutive changes of different keys share such a unit.
 
 A record's key and its existence change independently, so the order in which two logs are read decides nothing:
 
@@ -21,6 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.equality import equal_fields
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
 from crdtsync.hub.records.key_requests import (
     is_provisional,
@@ -100,8 +101,9 @@ class KeyChanges:
         else:
             self._renamer.take_edit(work, record, key, arrival, unseen)
             located = Located([key], is_renamed=True)
-        work.flush(atomic=True)
+        work.end_step(atomic=True)
         if is_parking_key(record_key):
+            work.flush(atomic=True)
             work.record(self._entity, key).touch(None)  # with what other systems have edited meanwhile
         self._return_parked(work, location, arrival)
         return located
@@ -256,6 +258,18 @@ class KeyChanges:
             letter = dead_letters.report(work.clock.time(), flow, key, reason)
             work.early[state.DEAD_LETTERS + letter["id"]] = letter
 
+    def begin_joined(self, work: Work, keys: list[str]) -> None:
+        """Do `_merge_first` for several changes of keys, which are then committed together by the next flush."""
+        work.flush()
+        records = work.records(self._entity, keys)
+        if work.entity(self._entity).maps is not None:
+            for record, stored in zip(records, work.state.maps([each.name for each in records]), strict=True):
+                if not equal_fields(stored, record.merged.values if record.merged.exists else {}):
+                    record.touch(())
+        if any(record.to_merge for record in records):
+            work.flush()
+        work.is_joining_steps = True
+
     def _merge_first(self, work: Work, arrival: Arrival, record_key: str, key: str) -> None:
         """Commit the page so far, services' edits of both keys, and the deletion of a row that was overwritten."""
         holder, link = work.record(self._entity, key), self._link(work, key)
@@ -264,6 +278,8 @@ class KeyChanges:
             holder.touch(edited or ())
             holder.caused_by(arrival, self._route.flow.system)
             holder.dirty[self._route.link_prefix] = self._route.rules
+        elif work.is_joining_steps:  # `begin_joined` has done the rest
+            return
         holder.touch(())
         work.record(self._entity, record_key).touch(())
         work.flush()
@@ -300,9 +316,9 @@ class KeyChanges:
 
     def relocate(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
         """The row has a new key, and the record keeps the one that it has."""
-        work.flush()
+        work.end_step()
         location = self._note_new_location(work, arrival, record_key, key)
-        work.flush(atomic=True)
+        work.end_step(atomic=True)
         self._return_parked(work, location, arrival)
         return Located([record_key])
 
@@ -312,7 +328,7 @@ class KeyChanges:
         The row's link gets the event's version in the same commit.  If the rest of the page fails and is read again,
         the events of the row that had the key before would otherwise be news to that link, and edit or delete it.
         """
-        work.flush()
+        work.end_step()
         places = Places(work, self._route)
         moved = places.records_at(origin)
         places.finish_move(origin, key)
@@ -320,8 +336,9 @@ class KeyChanges:
         if not arrival.event.deleted:  # with its version in the link, the deletion would pass for a repeat
             for record_key in moved:
                 self._advance(work, record_key, arrival)
+                self.note_arrival(work, record_key, arrival)
         self.note_departure(work, origin, arrival)
-        work.flush(atomic=True)
+        work.end_step(atomic=True)
 
     def note_echo(self, work: Work, reading: Reading) -> None:
         """Call it once an event of the hub's own is located.  It may be that of a move or a removal."""
@@ -340,6 +357,7 @@ class KeyChanges:
         places.relocate(record_key, key)
         aliases.follow_row(work, self._route, arrival, location, key)
         self._advance(work, record_key, arrival)
+        self.note_arrival(work, record_key, arrival)
         self.note_departure(work, location, arrival)
         return location
 

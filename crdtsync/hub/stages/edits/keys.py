@@ -267,6 +267,8 @@ class KeyReader:
             is_same_row = bool(arrival.event.aliases) and not route.exact
             return self._placed(work, [record_key]) if is_same_row else self._at(work, reading, key)
         rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
+        if rest is not None and work.is_joining_steps:  # the key had two rows, whose records need merges in between
+            work.flush()
         if rest is None and self._awaits_answer(work, arrival, record_key, key):
             return self._changes.request(work, arrival, record_key, key)
         is_placed = Places(work, route).is_moving(record_key)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -38,6 +39,8 @@ from crdtsync.hub.store.logs import queues
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledReader
 
+JOINED_BYTES_MAX = 100_000  # of the records that change their keys in one batch of the store
+
 
 class RecordReader:
     """Reads the records of one flow."""
@@ -62,12 +65,57 @@ class RecordReader:
             return reading.finding("filtered")
         if self._merges_each_event and self._follows_unmerged_edit(work, reading):
             work.flush()
+        return self._take(work, reading, self._locate(work, reading), finder)
+
+    def take_key_changes(self, work: Work, readings: Sequence[Reading]) -> list[Finding]:
+        """`take` some of the first readings, whose changes of keys can be committed together.  There may be none."""
+        if len(joined := self._joinable(work, readings)) < 2:
+            return []
+        self._key_changes.begin_joined(work, [key for each in joined for key in (each.old_key, each.key) if key])
+        found: list[Located] = []
+        with suppress(Invalid):  # `take` raises it again
+            for reading in joined:
+                found.append(self._locate(work, reading))
+                if not work.is_joining_steps or found[-1].keys != [reading.key] or found[-1].replaced:
+                    break
+        work.flush()
+        work.entity(self._flow.entity).load(key for located in found for key in located.keys)
+        findings = []
+        for reading, located in zip(joined, found, strict=False):
+            try:
+                findings.append(self._take(work, reading, located, None))
+            except Invalid as error:
+                findings.append(reading.finding("quarantined", [], error))
+        return findings
+
+    def _joinable(self, work: Work, readings: Sequence[Reading]) -> list[Reading]:
+        """Return the first readings, as far as each only moves a row between two keys that no other of them has."""
+        records, joined, keys, size = work.entity(self._flow.entity), list[Reading](), set[str](), 0
+        is_plain = self.route.exact and self._are_events_independent and not self.route.mapper.fields.ledgers
+        if not (is_plain and records.layout.alone) or records.layout.branches or self.route.share:
+            return []
+        for reading in readings:
+            arrival, event, old, new = reading.arrival, reading.arrival.event, reading.old_key, reading.key
+            is_unusual = arrival.duplicate or event.error or event.aliases or event.shares_key
+            if is_unusual or reading.flow is not self._flow or reading.error or reading.values is None:
+                break
+            if not (old and new) or old in keys or new in keys or size > JOINED_BYTES_MAX:
+                break
+            keys |= {old, new}
+            size += len(records.row(old) or b"") + len(old) + len(new)
+            joined.append(reading)
+        return joined
+
+    def _locate(self, work: Work, reading: Reading) -> Located:
         if self._owner is not None and reading.key is not None:
             located = locate_detail(work, self._owner, reading.key, reading.arrival)
         else:
             located = self._keys.locate(work, reading)
         if reading.arrival.event.own:
             self._key_changes.note_echo(work, reading)
+        return located
+
+    def _take(self, work: Work, reading: Reading, located: Located, finder: Finder | None) -> Finding:
         ends_place = located.is_placed and reading.arrival.event.deleted
         if ends_place:
             work.flush()
@@ -76,9 +124,13 @@ class RecordReader:
             self._key_changes.finish_deletion(work, reading, located)
         return finding if located.refusal is None else reading.finding("quarantined", [], located.refusal)
 
+    @property
+    def _are_events_independent(self) -> bool:
+        return not (self._validator.needed or self._merges_each_event or self._owner is not None)
+
     def may_be_overtaken(self, work: Work) -> bool:
         """Return whether each event concerns only its own record, so that others' later events may be taken first."""
-        if self._validator.needed or self._merges_each_event or self._owner is not None:
+        if not self._are_events_independent:
             return False
         return not (Places(work, self.route).any or Spellings(work, self.route).any)
 

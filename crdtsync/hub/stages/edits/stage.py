@@ -18,6 +18,8 @@ from crdtsync.hub.stages.edits.records import RecordReader
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledReader
 
+JOINED_MAX = 100  # changes of keys in one batch of the store
+
 
 @runtime_checkable
 class OffersShortcut(Protocol):
@@ -41,6 +43,11 @@ def find_edits(readings: Sequence[Reading], readers: Mapping[str, Reader], work:
     """
     findings: list[Finding] = []
     while (start := len(findings)) < len(readings):
+        following = readings[start : start + JOINED_MAX]
+        reader = readers[readings[start].flow.name] if readings[start].old_key else None
+        if isinstance(reader, RecordReader) and (joined := reader.take_key_changes(work, following)):
+            findings += joined
+            continue
         end = next((place + 1 for place in range(start, len(readings)) if readings[place].old_key), len(readings))
         findings += _find_until_flushed(readings[start:end], readers, work)
     return findings

@@ -12,6 +12,7 @@ from crdtsync.hub.kit.batching import chunks, within_size
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound import spare_keys
@@ -28,6 +29,7 @@ class Moves:
 
     def __init__(self, pipeline: Pipeline, delivery: Delivery, mover: Mover) -> None:
         self._pipeline, self._delivery, self._mover = pipeline, delivery, mover
+        self._work = Work(pipeline.state)  # reads each record and place once, after the earlier moves have ended
         self.keys: list[str] = []  # all that have a place
         self.new_keys: dict[str, str] = {}  # by a row's present key.  Empty if the row is to be removed
         self.arriving: set[str] = set()  # of those with a place, the keys that may be written after the moves
@@ -45,21 +47,22 @@ class Moves:
         if len(keys) > RECORDS_MAX or Spellings(work, route).any or not self._mover.end_moves(keys):
             return False
         self._mover.end_empty_places(keys)
-        for some in chunks(keys):
-            places = Places(work := Work(self._pipeline.state), route)
-            for key in filter(lambda key: places.get(key).is_taken, some):
-                if (to := self._mover.destination(work, key)) is None:
-                    return False
-                self.new_keys[key] = to
-                self.was_refused |= places.get(key).refusal is not None
+        places = Places(self._work, route)
+        for key in filter(lambda key: places.get(key).is_taken, keys):
+            if (to := self._mover.destination(self._work, key)) is None:
+                return False
+            self.new_keys[key] = to
+            self.was_refused |= places.get(key).refusal is not None
+        records = load_published(self._pipeline.state, route.flow.entity, keys)
+        self.arriving = {key for key, record in zip(keys, records, strict=True) if record.exists}
+        self.arriving.update(filter(None, self.new_keys.values()))  # a two-way table keeps a withdrawn record
         self.keys = keys
         return True
 
     @property
     def hands_keys_over(self) -> bool:
         """Whether a key that a row leaves is that of a record, which gets another row there."""
-        records = Work(self._pipeline.state).records(self._delivery.flow.entity, list(self.new_keys))
-        return bool(in_the_way(self.new_keys)) or any(record.merged.exists for record in records)
+        return bool(in_the_way(self.new_keys)) or not self.arriving.isdisjoint(self.new_keys)
 
     def plan(self) -> None:
         if isinstance(planner := self._delivery.planner, OneWay):
@@ -69,8 +72,6 @@ class Moves:
         first = {key: item.write for wave in self._waves[::-1] for key, item in wave.items() if not item.error}
         self.rows = [Write(key, write.previous or write.key_data, {}, {}) for key, write in first.items()]
         self._reserve_free_keys()
-        records = Work(self._pipeline.state).records(self._delivery.flow.entity, self.keys)
-        self.arriving = {record.key for record in records if record.merged.exists}
 
     def _of_rows(self) -> dict[str, str]:
         return {key: to for key, to in self.new_keys.items() if key not in self._unwritten}
@@ -87,9 +88,8 @@ class Moves:
                     places.start_move(key, new_keys[key])
 
     def _plan_waves(self) -> None:
-        work, mover = Work(self._pipeline.state), self._mover
         self._waves = [
-            {key: mover.item(work, key, to, present=present) for key, present, to in wave}
+            {key: self._mover.item(self._work, key, to, present=present) for key, present, to in wave}
             for wave in in_waves(self._of_rows(), self._park)
         ]
 
