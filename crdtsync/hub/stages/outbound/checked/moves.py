@@ -99,18 +99,24 @@ class Moves:
         return spare_keys.spare_key(key, self.new_keys[key], self._spare_kind, random, composite=composite)
 
     def write(self) -> None:
-        """Raises BrokenReference unless all rows move, or DeadEnd if another kind of spare key is worth a try."""
+        """Raises BrokenReference unless all rows move, or DeadEnd if another attempt is worth a try."""
         for wave in self._waves:
             for keys in chunks(wave, self._delivery.size):
                 self._pipeline.unread_moves.note_progress()
                 items = [wave[key] for key in keys]
                 for key, item, result in zip(keys, items, self._delivery.send(items), strict=True):
-                    is_missing = self._delivery.route.two_way and not (item.write.deleted or result.event)
-                    if result.status != "ok" or is_missing:
-                        if key in self._parked and self._spare_kind + 1 < spare_keys.ATTEMPTS:
-                            self._choose_other_spare_keys()
-                            raise DeadEnd
-                        raise BrokenReference(result.reason or f"The row {key!r} is missing.")
+                    self._require_moved(key, item, result)
+
+    def _require_moved(self, key: str, item: Item, result: Result) -> None:
+        """A one-way flow may never have written the row."""
+        if result.status == "ok" and (item.write.deleted or result.event or not self._delivery.route.two_way):
+            return
+        if result.status == "retry":
+            raise DeadEnd
+        if key in self._parked and self._spare_kind + 1 < spare_keys.ATTEMPTS:
+            self._choose_other_spare_keys()
+            raise DeadEnd
+        raise BrokenReference(result.reason or f"The row {key!r} is missing.")
 
     def _choose_other_spare_keys(self) -> None:
         """The column may be too narrow for these."""
