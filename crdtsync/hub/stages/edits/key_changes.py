@@ -336,7 +336,6 @@ class KeyChanges:
         if not arrival.event.deleted:  # with its version in the link, the deletion would pass for a repeat
             for record_key in moved:
                 self._advance(work, record_key, arrival)
-                self.note_arrival(work, record_key, arrival)
         self.note_departure(work, origin, arrival)
         work.end_step(atomic=True)
 
@@ -357,7 +356,6 @@ class KeyChanges:
         places.relocate(record_key, key)
         aliases.follow_row(work, self._route, arrival, location, key)
         self._advance(work, record_key, arrival)
-        self.note_arrival(work, record_key, arrival)
         self.note_departure(work, location, arrival)
         return location
 

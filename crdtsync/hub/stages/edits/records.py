@@ -78,6 +78,7 @@ class RecordReader:
                 found.append(self._locate(work, reading))
                 if not work.is_joining_steps or found[-1].keys != [reading.key] or found[-1].replaced:
                     break
+                self._key_changes.note_arrival(work, found[-1].keys[0], reading.arrival)  # or it is stored again
         work.flush()
         work.entity(self._flow.entity).load(key for located in found for key in located.keys)
         findings = []
