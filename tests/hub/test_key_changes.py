@@ -408,3 +408,20 @@ def test_a_one_way_target_moves_its_row_and_first_removes_that_of_the_deleted_re
     hub.a.delete("L")
     rename(hub, "K", "L")
     assert (hub.b.key_of("L"), hub.b.places.get("L").doomed) == ("K", True)
+
+
+def test_consecutive_changes_of_different_keys_share_a_commit_and_keep_all_edits(hub, monkeypatch):
+    hub.store.bucket.map("item:K").update({"y": "kept"})
+    hub.a.move("K", "M")
+    hub.a.move("L", "N")
+    hub.a.move("M", "L")  # its keys are taken by the first two
+    commit, renames = hub.pipeline.committer.commit, []
+
+    def count_renames(work, **options):
+        renames.append(sum(len(records.renames) for records in work.entities.values()))
+        commit(work, **options)
+
+    monkeypatch.setattr(hub.pipeline.committer, "commit", count_renames)
+    hub.a.read()
+    assert list(filter(None, renames)) == [2, 1]
+    assert hub.records == {"L": LAMP | {"y": "kept"}, "N": DESK}

@@ -100,7 +100,13 @@ class Comparing(Pass):
         self._drop_moves(lambda key, old_key: self._lacks_row(old_key))
 
     def _may_be_other_row(self, key: str) -> bool:
-        """A changed row under the old key may be another record's after a forgotten swap, and must not be moved."""
+        """A changed row under the old key may be another record's after a forgotten swap, and must not be moved.
+
+        Moves are stored before they are sent, so only a hub that has lost a part of its state can have forgotten one.
+        """
+        is_successor = self._job.source.gaps.taken_over_at or not self._job.pipeline.layouts.standing.alone
+        if not (self._gap.state_time or is_successor):
+            return False
         work, route = Work(self._job.pipeline.state), self._side.route
         link = work.link(work.record(self._flow.entity, key), route.link_prefix)
         return self._gap.lacks_base and link.found is not None and bool(link.found.base)
