@@ -425,3 +425,10 @@ def test_consecutive_changes_of_different_keys_share_a_commit_and_keep_all_edits
     hub.a.read()
     assert list(filter(None, renames)) == [2, 1]
     assert hub.records == {"L": LAMP | {"y": "kept"}, "N": DESK}
+
+
+def test_a_newcomer_that_moves_on_leaves_the_row_that_has_yet_to_follow_a_rename(hub):
+    hub.b.move("K", "M")
+    hub.b.read()
+    hub.a.read(*in_transaction(hub.a.emit("K", RUG, previous={"id": None}), hub.a.emit("N", RUG, previous={"id": "K"})))
+    assert (hub.records, hub.a.key_of("M")) == ({"M": LAMP, "L": DESK, "N": RUG}, "K")

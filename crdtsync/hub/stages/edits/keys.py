@@ -272,6 +272,8 @@ class KeyReader:
         if rest is None and self._awaits_answer(work, arrival, record_key, key):
             return self._changes.request(work, arrival, record_key, key)
         is_placed = Places(work, route).is_moving(record_key)
+        if is_placed and rest is not None and not rest.is_newcomer and record_key != key:  # the record's row stays
+            return replace(self._at(work, reading, key), replaced=[record_key], is_placed=False)
         is_disputed = work.record(self._entity, record_key).merged.open_conflict(WHOLE_RECORD)  # only this row leaves
         is_undecided = arrival.origin.is_compared or any(is_listed(work, self._entity, k) for k in (record_key, key))
         layout, is_local = work.entity(self._entity).layout, route.flow.dry_run or is_disputed or is_undecided
