@@ -136,7 +136,7 @@ def test_a_missed_edit_of_a_row_whose_move_was_not_answered_is_kept(site, pair):
     site.until(lambda: branch.missed)
     execute(erp, "UPDATE items SET id = '3'")
     site.answer("branch")
-    site.until(lambda: rows(erp) == rows(branch) == [("2", "Lamp", 12)] and not site.status())
+    site.until(lambda: rows(erp) == rows(branch) == [("3", "Lamp", 12)] and not site.status())
 
 
 @pytest.mark.long

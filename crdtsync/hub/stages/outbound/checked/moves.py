@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import filterfalse, islice
 
-from crdtsync.hub.connector import BrokenReference, Write
+from crdtsync.hub.connector import BrokenReference, Result, Write
 from crdtsync.hub.kit.batching import chunks, within_size
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.places import Places
