@@ -52,6 +52,7 @@ class Company:
             sites.save(self.store, Site(name, "joined", f"branch_id = {number}", "erp", "sqlite", system=name))
         for number in self.numbers:
             until(lambda n=number: sites.load_file(sites.copy_of(self.store, name_of(n))).sites, 600)
+        for number in self.numbers:  # only now, since each join makes the running sites reload
             self.tills[number] = SQLite(folder / f"{name_of(number)}.db")
             self.cluster.add_site(name_of(number))
             self.start(number)
