@@ -112,7 +112,14 @@ _BY_BUCKET = {
     is_log: sorted((each for each in FAMILIES if each.is_log == is_log), key=lambda each: -len(each.prefix))
     for is_log in (False, True)
 }
+_DRAWN = re.compile(re.escape(state.IDS) + "([^/]+)/drawn/(.+)", re.DOTALL)
 _PATTERNS = {is_log: re.compile("|".join(f"({_pattern(e)})" for e in some)) for is_log, some in _BY_BUCKET.items()}
+
+
+def record_of_drawn_id(row: Row) -> tuple[str, str] | None:
+    """Return the entity and the key of the record whose id this row has.  It goes only where that record goes."""
+    match = _DRAWN.fullmatch(row.key)
+    return (match[1], match[2]) if match and not row.is_log else None
 
 
 def family_of(row: Row) -> tuple[Family | None, str]:

@@ -27,6 +27,7 @@ from crdtsync.hub.relay import stale, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
 from crdtsync.hub.relay.links import Links, is_live, link_in
+from crdtsync.hub.rules.ids.equal_ids import drawn_prefix
 from crdtsync.hub.rules.subsets.graph import Name
 from crdtsync.hub.rules.subsets.rows import is_edited
 from crdtsync.hub.store import sites, state
@@ -209,6 +210,8 @@ class Records:
             outcome.changes += self._changes(entity, found, record, before, logged)
         if found.copy is None and read_merged(found.record).conflicts:
             outcome.companions += _companions(entity, key, found.record)
+        if found.copy is None and (id := (drawn := Row(False, drawn_prefix(entity) + key)).read(self._hub)):
+            writes[drawn] = id
         if record.erased and not before.erased:
             outcome.forgotten.append(key)
 
@@ -247,7 +250,7 @@ class Records:
         return [(place, change)] if record.exists or before.exists else []
 
     def _drop(self, entity: str, found: _Found, outcome: Outcome) -> None:
-        prefixes = [state.merged_prefix(entity), f"{sites.LEAVING}{entity}/", *found.links]
+        prefixes = [state.merged_prefix(entity), f"{sites.LEAVING}{entity}/", drawn_prefix(entity), *found.links]
         prefixes += self._links.layouts[entity].of_office if entity in self._links.layouts else ()
         rows: Sequence[Row] = [Row(False, prefix + found.key) for prefix in prefixes]
         for row in rows:

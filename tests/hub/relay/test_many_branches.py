@@ -2,8 +2,10 @@
 
 import pytest
 
+from crdtsync.hub.rules.ids.equal_ids import drawn_prefix
 from crdtsync.hub.store import sites
 from tests.hub.clock import clock
+from tests.hub.helpers import until
 from tests.hub.relay.company import OPENING, name_of
 
 pytestmark = pytest.mark.long
@@ -36,3 +38,15 @@ def test_a_checkout_reaches_no_other_branch_and_absent_branches_hold_nobody_up(c
     company.has(0, "SELECT quantity FROM stock ORDER BY code", [(OPENING - 2,), *[(OPENING - 1,)] * 5])
     for number in away:
         company.has(number, "SELECT cents FROM price", [(310,)])
+
+
+def test_a_drawn_id_goes_where_its_record_goes(company):
+    company, row = company(2), drawn_prefix("stock") + "s1"
+
+    def ids():
+        return [sites.copy_of(company.store, name_of(number)).rows.get(row) for number in company.numbers]
+
+    company.store.rows.put(row, 7)
+    until(lambda: ids() == [7, None], 10, what=ids)
+    company.erp.run("UPDATE stock SET branch_id = 2 WHERE code = 's1'")
+    until(lambda: ids() == [None, 7], 60, every=0.25, what=ids)
