@@ -300,7 +300,8 @@ def test_an_older_dump_does_not_replace_a_repeated_null_without_a_question(start
     assert trial.hub.conflicts()
 
 
-def test_an_edit_just_after_the_copys_conversion_is_not_taken_back(start):
+def test_an_edit_before_the_converted_values_have_reached_the_copy_is_reported(start):
+    """The copy has the new type but the old unit, so nothing says which unit the edit has."""
     rows = "('bed', '1'), ('cot', '2'), ('desk', '3'), ('lamp', '4')"
     trial = start(ITEMS.replace("price int", "price text"), f"INSERT INTO item VALUES {rows}")
     source, copy = trial.sites
@@ -312,8 +313,8 @@ def test_an_edit_just_after_the_copys_conversion_is_not_taken_back(start):
     assert clock.virtual.run_until(lambda: copy.run(is_converted), 60, every=0.01)
     clock.sleep(0.01)
     copy.run("UPDATE item SET price = 7 WHERE name = 'lamp'")
-    assert rows_of(trial, "SELECT price FROM item")[1] == [(7,), (100,), (200,), (300,)]
-    assert not trial.dead_letters()
+    assert rows_of(trial, "SELECT price FROM item") == [[(100,), (200,), (300,), (400,)]] * 2
+    assert [(each["kind"], each["payload"]) for each in trial.dead_letters()] == [("report", {"price": 7})]
 
 
 def test_a_two_way_table_is_copied_again_under_another_unique_index(start):
