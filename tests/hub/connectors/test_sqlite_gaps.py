@@ -289,6 +289,17 @@ def test_a_file_of_the_last_release_continues(db, meanwhile, position, expected)
     assert (keys(events), kinds(gaps)) == expected
 
 
+def test_changes_that_were_removed_after_they_had_been_read_are_no_gap(db):
+    stream = db.stream()
+    insert(db, "A")
+    position = read_on(stream)[2]
+    stream.close()
+    db.run("DELETE FROM crdtsync_erp_changes")
+    insert(db, "B")
+    events, gaps, _ = read_on(db.connector().stream(position))
+    assert (keys(events), gaps) == (["B"], [])
+
+
 def test_a_loss_is_reported_with_the_first_of_the_changes_that_follow_it(db):
     stream = db.stream()
     insert(db, "A")

@@ -153,6 +153,8 @@ class ChangeTable:
             return "continues" if self.latest() >= position.seq else "lost"
         if found := self.db.rows(f"SELECT seq, op, at FROM {self.table} WHERE seq = ?", position.seq):
             return "continues" if position.after(found[0]) == position else "restored"
+        if self._before_first() == position.seq < self.latest():  # somebody has removed only what the hub had read
+            return "continues"
         return "lost" if self.latest() >= position.seq else "restored"
 
     def ends_early(self, position: Position) -> bool:
