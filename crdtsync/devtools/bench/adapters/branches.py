@@ -73,11 +73,13 @@ class Branch:
     def join(self) -> None:
         self._site, _ = join(self._directory, self._token, self._url, None, [])
 
-    def start(self) -> None:
+    def open_node(self) -> None:
         config = site_files.node_settings(self._directory, self._site, []).config
-        file = site_files.hub_config(self._site)
-        node = self._resources.enter_context(Node(self._directory, config))
-        self._resources.enter_context(after_resync(node, partial(crdtsync.hub.run, node, file)))
+        self._node = self._resources.enter_context(Node(self._directory, config))
+
+    def start_hub(self) -> None:
+        start = partial(crdtsync.hub.run, self._node, site_files.hub_config(self._site))
+        self._resources.enter_context(after_resync(self._node, start))
 
     def query(self, statement: str) -> Rows:
         return self._till.execute(statement).fetchall()
@@ -148,9 +150,10 @@ class Branches(Adapter):
         """Wait for their first copies. They start once all have joined, since a join reloads each running site."""
         new = [self._invite(len(self.branches) + number) for number in range(1, count + 1)]
         with ThreadPoolExecutor(JOINS_AT_ONCE) as pool:
-            list(pool.map(Branch.join, new))
+            for step in (Branch.join, Branch.open_node):
+                list(pool.map(step, new))
         for branch in new:
-            branch.start()
+            branch.start_hub()
         self.branches += new
         for branch in new:
             self._wait_for(branch.has_first_copy)
