@@ -68,8 +68,7 @@ def invite(
     """Print a single-use token with which the site NAME can join this hub.
 
     Run it on the office's machine, with --node DIR. The node needs TLS, and the CA's ca.key has to be in the same
-    directory as the node's tls_ca file. The site then runs `crdtsync start DIR --invite TOKEN --database URL`. The
-    site's node is trusted, and holds all records.
+    directory as the node's tls_ca file. The site then runs `crdtsync start DIR --invite TOKEN --database URL`.
 
     A new invitation replaces an earlier one for NAME. For a site that has joined, --where applies at once. A site that
     has lost its directory uses the new token with a new directory and the same database.

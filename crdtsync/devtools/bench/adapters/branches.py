@@ -197,7 +197,8 @@ class Branches(Adapter):
         prices, queries = list(self._prices.items()), (PRICES, STOCK, SOLD)
         own = [[prices, each.expected_stock(), each.sold] for each in self.branches]
         whole = [prices, *([row for rows in own for row in rows[place]] for place in (1, 2))]
-        found = [[Counter(each.query(query)) for query in queries] for each in (self.database, *self.branches)]
+        readers: list[Callable[[str], Rows]] = [self.database.query, *(each.query for each in self.branches)]
+        found = [[Counter(read(query)) for query in queries] for read in readers]
         expected = [list(map(Counter, tables)) for tables in (whole, *own)]
         status = self.office.status()
         return [
