@@ -203,3 +203,14 @@ def test_a_child_that_is_carried_while_its_write_is_refused_is_sent_again(databa
 
 def test_binary_keys_are_swapped(play):
     play(SWAP, WAYS["two ways"], BINARY_KEYS)
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
+def test_a_copy_that_is_no_mirror_swaps_keys_without_on_update_cascade(play, monkeypatch, kind):
+    """Some children end where they were, and so mean the next owner of a key."""
+    monkeypatch.setattr("crdtsync.hub.stages.outbound.flows.may_be_mirror", lambda *_: False)
+    setup = (*DELETING_TABLES, *ROWS, *LOWER_ROWS)
+    setup = [each.replace(" text", " varchar(20)").replace("ON UPDATE CASCADE", "") for each in setup]
+    away = ["INSERT INTO shelf VALUES ({e}, 'aside')", *move_children("a", "e"), *move_children("b", "c")]
+    story = [*away, *SWAP, *move_children("e", "a"), "UPDATE slot SET shelf = {b} WHERE place = 2"]
+    play(story, (), TEXT_KEYS | {"key": "varchar(20)", "on_delete": "RESTRICT"}, setup, kind)
