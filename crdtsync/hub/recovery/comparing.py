@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 
+from crdtsync.hub.config.ids import holds_rows, is_local
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Write
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.operations.comparison import Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.places import Places
-from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.link_notes import LinkNotes
@@ -45,6 +44,7 @@ class Comparing(Pass):
         for _, mismatches, _ in self._listed():
             if any(map(comparison.awaits_rename, mismatches)):
                 raise Abandoned
+            yield from self._require_own_ids(mismatches)
             standings = zip(mismatches, comparison.standings(mismatches, takes_unknown=True), strict=True)
             self.repairs.take([each.event for each, standing in standings if each.event and standing == "counts"])
             yield from self._rest(asked_system=True)
@@ -58,6 +58,18 @@ class Comparing(Pass):
         yield from self._timing.catch_up(self._clock.time())
         if self._drop_moves(lambda key, _: key in unfound or self._may_be_other_row(key)) or unfound:
             raise Abandoned  # the next pass lists those rows under their own keys
+
+    def _require_own_ids(self, rows: list[Mismatch]) -> Steps[None]:
+        """A new row may have been listed under the key of a lost record, whose local id only the log shows as reused.
+
+        That record would not be missed, and a later pass would take its absence for a deletion.
+        """
+        config = self._job.pipeline.config
+        keys = [each.key for each in rows if each.differences and each.link.exists]
+        if keys and is_local(config, self._flow.entity) and holds_rows(config, self._flow):
+            yield from self._timing.catch_up(self._clock.time())
+            if self._lacks_row(*keys):
+                raise Abandoned
 
     def _missing(self) -> Steps[dict[str, Vanished]]:
         """Return the records that the table should have, or is thought to have, and has not listed."""
@@ -140,8 +152,3 @@ class Comparing(Pass):
         if places.get(key).doomed:  # the row that was in the way may have been replaced already
             places.finish_move(key, "")
         places.relocate(key, key)
-
-    def _lacks_row(self, key: str) -> bool:
-        connector, route = self._job.connector, self._side.route
-        spelled = Spellings(Work(self._job.pipeline.state), route).of(key)
-        return None in connector.look_up(self._flow, [Write(key, route.mapper.key_data(spelled), {}, {})])

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from crdtsync.hub.connector import Connector
+from crdtsync.hub.connector import Connector, Write
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
 from crdtsync.hub.operations.listing import Known, Listed
 from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.safety.verification.attempts import Attempts, is_worth_a_repair
 from crdtsync.hub.safety.verification.late_changes import LateChanges
 from crdtsync.hub.safety.verification.repairs import Repairs
@@ -89,6 +91,13 @@ class Pass:
         for page, mismatches in self._comparison.listed():
             yield page, mismatches, self._delivered_at_step if page.range else self._delivered_at_start
         self.tally.records += self._comparison.read
+
+    def _lacks_row(self, *keys: str) -> bool:
+        """Whether any of them has none.  The `keys` are those of the rows, and not of their records."""
+        connector, route = self._job.connector, self._side.route
+        spellings = Spellings(Work(self._job.pipeline.state), route)
+        writes = [Write(key, route.mapper.key_data(spellings.of(key)), {}, {}) for key in keys]
+        return connector.can("look_up") and None in connector.look_up(self._flow, writes)
 
     def _obstacle(self, mismatch: Mismatch) -> str:
         """Why a difference cannot be repaired, or ""."""

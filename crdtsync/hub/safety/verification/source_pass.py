@@ -6,12 +6,10 @@ from collections import Counter, deque
 from typing import NamedTuple
 
 from crdtsync.hub.config.ids import holds_rows, is_local
-from crdtsync.hub.connector import Write
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.places import Places
-from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.reused_ids import has_lost_row
@@ -72,13 +70,6 @@ class SourcePass(Pass):
         self._job.pipeline.follow_renames()
         yield from self._judge_listed()
         yield from self._judge_absent()
-
-    def _lacks_row(self, *keys: str) -> bool:
-        """Whether any of them has none.  The `keys` are those of the rows, and not of their records."""
-        connector, route = self._job.connector, self._side.route
-        spellings = Spellings(Work(self._job.pipeline.state), route)
-        writes = [Write(key, route.mapper.key_data(spellings.of(key)), {}, {}) for key in keys]
-        return connector.can("look_up") and None in connector.look_up(self._flow, writes)
 
     def _may_repair(self, mismatch: Mismatch) -> bool:
         return (self._flow.repair or self._questions.answer != "") and not self._obstacle(mismatch)
