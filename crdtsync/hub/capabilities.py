@@ -164,12 +164,6 @@ class CanScan(Capability, Protocol):
     def page_pause(self) -> float | None:
         """Unless it `scans_cheaply`: the seconds between two pages of a regular verification.  None stands for 10."""
 
-    def scan_deleted(self, flow: Flow, since: float) -> Iterator[Page]:
-        """The last states of the records that were deleted from a time on, if the system keeps them, as in a trash.
-
-        Each event is like one of `scan`, with the time and version of the deletion.  A hub asks after its own restore.
-        """
-
 
 class CanFetch(Capability, Protocol):
     """The system can read single records again."""

@@ -142,6 +142,9 @@ class Connector(Defaults):
     has_outdated_notes: Callable[[Flow], bool] = staticmethod(lambda _: False)
     """Takes a flow, and returns whether `stored_notes` may lack writes whose echoes the flow is reading, as after a
     restore of the hub."""
+    may_have_created: Callable[[Flow, str], bool] = staticmethod(lambda flow, key: False)
+    """Takes a flow and a key, and returns whether the hub may have created that record in the system, although
+    `stored_notes` do not say so, as after a restore of the hub."""
     has_record: Callable[[Flow, str], bool] = staticmethod(lambda flow, key: True)
     """Takes a flow and a key, and returns whether the hub has that record. Outside a hub, it returns True."""
     existing_records: Callable[[Flow], Iterable[tuple[str, dict[str, Any]]]] | None = None

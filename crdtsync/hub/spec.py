@@ -420,8 +420,7 @@ class Flow(Table):
     verify: bool = True
     """Whether the hub regularly compares the system with its records. With `false`, it never reads the system back, and
     does not check a target's responses to its writes. Use that if the hub may write to the system, but not read it.
-    It is refused for a flow that reads stock-takes of a level that the hub also writes there, and for a two-way table
-    without a key."""
+    A two-way flow is still compared after a gap, as with `verify_every = 0`."""
     verify_every: Seconds | None = None
     """The pause between the end of one verification and the start of the next. With 0, the flow is verified only after
     a gap and on request. Default: 30 s for databases, caches and indexes; otherwise 1 h."""

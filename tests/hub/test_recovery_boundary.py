@@ -1,4 +1,4 @@
-"""At most five files outside `hub/recovery/` know that a gap is open.
+"""At most four files outside `hub/recovery/` know that a gap is open.
 
 A file knows it if it names the stored rows, or uses a function of the recovery that reads them, however indirectly, and
 returns something.  It learns nothing from one that returns nothing.  Of the other functions, two kinds are allowed
@@ -20,7 +20,6 @@ from crdtsync import hub
 
 HUB = Path(hub.__file__).parent
 KNOWING = {
-    "commerce/stock/receipts.py",  # a receipt from a restored hub's lost time keeps its date
     "operations/reconcile.py",  # it leaves a table to the recovery
     "rules/migrations/keyless_copies.py",  # a restored table has not lost a column by a migration
     "runtime/plan/sources.py",  # it predicts whether the log or a comparison will find a deletion
@@ -86,12 +85,12 @@ def knowledge_in(text: str) -> set[str]:
     return telling & names_in(ast.parse(text)) if any(name in text for name in telling) else set()
 
 
-def test_at_most_five_files_know_that_a_gap_is_open():
+def test_at_most_four_files_know_that_a_gap_is_open():
     paths = set(HUB.rglob("*.py")) - {*(HUB / "recovery").glob("*.py"), HUB / "store/state.py"}  # which names all keys
     found = {path.relative_to(HUB).as_posix(): names for path in paths if (names := knowledge_in(path.read_text()))}
     found.pop(CHECKER, None)
     assert not {path: names for path, names in found.items() if path not in KNOWING}, "Move this into recovery/."
-    assert found.keys() == KNOWING and len(KNOWING) <= 5
+    assert found.keys() == KNOWING and len(KNOWING) <= 4
 
 
 def test_every_allowed_result_still_depends_on_a_gap():

@@ -234,6 +234,7 @@ class _Reader:
         for name in config.sagas:
             sagas.add_flows(config, name)
         implied.choose_starts(config)
+        implied.compare_two_way_flows(config)
         copied_whole = {flow.entity for flow in config.flows if flow.schema == "whole"}
         models = {(flow.table_like, flow.entity) for flow in config.flows if flow.schema == "whole"}
         postgres = {name for name, system in config.systems.items() if system.type == "postgres"}

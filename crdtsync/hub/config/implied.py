@@ -36,6 +36,13 @@ def take_all_columns(config: HubConfig, stated: Collection[str]) -> None:
                 config.widened_flows.add(flow.name)
 
 
+def compare_two_way_flows(config: HubConfig) -> None:
+    """`verify = false` spares them only the regular passes.  After a gap, a write could undo an unread edit."""
+    for flow in config.flows:
+        if flow.inbound and not flow.verify and config.two_way(flow):
+            flow.verify, flow.verify_every = True, 0
+
+
 def _has_columns(config: HubConfig, flow: Flow) -> bool:
     """Return whether a flow's fields are the columns of a table, and nothing else in the file chooses among them."""
     if flow.map or flow.movements or flow.each or flow.create_table:

@@ -33,9 +33,6 @@ def mistakes(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
         yield "key", f'key = "*" allows neither `partitions` nor local ids. Remove them from [entities.{entity.name}].'
     if holds_rows(config, flow) and (flow.transform or flow.transform_out or flow.read_only):
         yield "key", 'With key = "*", a row is known by its values. Remove `transform` and `read_only` from the flow.'
-    if flow.inbound and config.two_way(flow) and not flow.verify:
-        reason = "the hub must compare a two-way table after a migration, or its deleted rows would come back"
-        yield "verify", f'With key = "*", {reason}. Replace verify = false with verify_every = 0.'
     for other in config.flows_of(flow.system):
         if other.resource == flow.resource and (not other.is_keyless or other.map != flow.map):
             yield "key", f'{flow.resource} is read with key = "*". Give {other.name} the same `key` and `map`.'

@@ -57,7 +57,3 @@ def _of_reader(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
         return
     if connector.is_shop and any(each.movements for each in others):
         yield "counts", "Each sale counts twice, as a change of the level and as an order. Set counts = false."
-    if not flow.verify and any(counts & _fields(each, "ledger", each.read_only) for each in writers):
-        reason = "a level that the hub has written is taken for a count, which hides sales"
-        advice = f"Remove verify = false, or set counts = false if nobody enters stock-takes in {flow.system}."
-        yield "verify", f"After a restore of the hub or a lost log, {reason}. {advice}"

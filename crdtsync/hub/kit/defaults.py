@@ -71,9 +71,6 @@ class Defaults:
     def page_pause(self) -> float | None:
         return None
 
-    def scan_deleted(self, flow: Flow, since: float) -> Iterator[Page]:
-        raise NotImplementedError
-
     # -- CanFetch
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:

@@ -4,7 +4,7 @@ A lost log, a restore of a database or of the hub, a takeover and a reloaded tab
 is stored, and closes only after the last step, so a kill merely repeats the recovery.
 
 The rest of the hub reports gaps, waits for a reason that it is given, hands a record over, or shows a finished entry.
-It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` lists the five files that do.
+It does not ask whether a gap is open.  `tests/hub/test_recovery_boundary.py` lists the four files that do.
 
 Start with `rule.py`.  It says when a table has a *trusted base*, and decides the rows of a table that has none.
 
@@ -32,7 +32,7 @@ Any other table has kept its base, so each difference is its own edit, at an unk
    | `open_gaps`            | stores each flow's open gap                                                   |
    | `gaps`                 | notes what a log has missed, and holds back a burst of deletions              |
    | `restored_hub`         | makes a restored hub read all sources before it writes                        |
-   | `lost_time`            | stores which flows it has yet to read again, and dates what their scans find  |
+   | `lost_time`            | stores which flows it has yet to read again, and dates the documents in them  |
    | `waits`                | says which steps of the other tasks a gap holds up                            |
 
 2. **Read.**  The log is read on, so that transactions stay whole, and the table is compared beside it.
@@ -58,7 +58,6 @@ Any other table has kept its base, so each difference is its own edit, at an unk
    | `reused_ids`           | gives a new row under a lost id a record of its own                           |
    | `changed_keys`         | finds the new rows that may be missing ones under another key                 |
    | `blocked_moves`        | finds the forgotten rows that block a change of key in a one-way copy         |
-   | `forgotten_rows`       | finds the rows that came and went since the hub's backup                      |
    | `remainders`           | finds what a dropped column has left of deleted rows in a table without a key |
 
 4. **Decide.**  A side that alone has moved on wins.

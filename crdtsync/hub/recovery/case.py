@@ -36,6 +36,7 @@ from crdtsync.hub.store.links.edit import (
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
+from crdtsync.hub.store.logs.verifications import load_report
 
 _decode_taken = codec.decoder(dict[str, dict[str, TakenEdit]])  # by link and field, a record's edits when it was held
 
@@ -124,7 +125,7 @@ class Case:
         base = self._own_cascades(route.flow.link) | base
         has_subset = writer is not None and self._may_withhold(writer)
         if not link.exists:
-            is_deletion = base.get(EXISTS) and counts(policies.get(EXISTS), False)
+            is_deletion = (base.get(EXISTS) or self._may_have_had(route)) and counts(policies.get(EXISTS), False)
             is_due = writer and writer.flow.creates and (writer.flow.deletes or not link.known)
             if not (is_deletion or (is_due and not (has_subset and merged.exists and found is None))):
                 return None
@@ -139,6 +140,11 @@ class Case:
         has_gone_back = has_left or bool(found and found.has_gone_back)
         is_followed = found is None and (self._knows_bases or not (route.exact and route.two_way))
         return Side(route.flow.system, row, base, has_gone_back, is_outside, self._knows_bases, is_followed)
+
+    def _may_have_had(self, route: Route) -> bool:
+        """Return whether a source may have both entered and deleted a row while a hub that has lost its state ran."""
+        is_listed = load_report(self._work.state, route.flow.name, route.fingerprint) is not None
+        return is_listed and not (route.two_way or self._knows_bases or self._record.merged.version)
 
     def _may_withhold(self, writer: Route) -> bool:
         flow = writer.flow

@@ -1,19 +1,20 @@
-"""Says which flows a restored hub has yet to read again, and dates what their scans find from the lost time."""
+"""Says which flows a restored hub has yet to read again, and dates the documents that their scans find."""
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.mapping.pages import Arrival, Origin, Reading
+from crdtsync.hub.mapping.pages import Reading
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
-from crdtsync.hub.store.state import Rows
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.state import Rows, State
 
 RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or last finished reading a flow again
 OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
 LOST_SINCE = state.ROOT + "lost-since/"  # + such a flow: when the restored state was last current
+FORGETFUL = state.ROOT + "forgetful/"  # + outbound flow, which has had writes that a restore has lost
 
 
 def lost_since(rows: Rows, flow: str) -> float:
@@ -21,25 +22,21 @@ def lost_since(rows: Rows, flow: str) -> float:
     return 0 if rows.get(OUTDATED + flow) is None else float(rows.get(LOST_SINCE + flow, 0))
 
 
-def doubt_notes(connector: Connector, rows: Rows) -> None:
-    """Have a connector do without its notes of a flow's writes for as long as a restored hub reads that flow again.
+def doubt_notes(connector: Connector, store: State) -> None:
+    """Tell a connector which of its notes a restored hub may lack.
 
-    It then reads the table instead.  Only a flow that passes deletions on takes the edits again that this hides.
+    It reads a table in place of its notes of a flow's writes until that flow is read again.  Only a flow that passes
+    deletions on takes the edits again that this hides.
     """
+    rows = store.rows
+
+    def may_have_created(flow: Flow, key: str) -> bool:
+        if rows.get(FORGETFUL + flow.name) is None:
+            return False
+        return Work(store).record(flow.entity, key).merged.time_of(EXISTS) <= float(rows.get(RESTORED))
+
     connector.has_outdated_notes = lambda flow: bool(flow.deletes) and rows.get(OUTDATED + flow.name) is not None
-
-
-def date_lost_changes(rows: Rows, origin: Origin, arrivals: list[Arrival]) -> None:
-    """Let the rows of a scan count as edits if their system has changed them in the time that a restored hub has lost.
-
-    A poll or a webhook would bring them as such, but may come later than the scan.  As first values, they would lose to
-    the older copies that the hub has written to other systems and forgotten.
-    """
-    since = lost_since(rows, origin.flow) if origin.baseline else 0
-    for arrival in arrivals if since else ():
-        event = arrival.event
-        if event.time is not None and event.time > since:
-            arrival.origin = replace(arrival.origin, baseline=False)
+    connector.may_have_created = may_have_created
 
 
 def undated_since(work: Work, reading: Reading) -> float | None:

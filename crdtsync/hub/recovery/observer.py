@@ -9,8 +9,9 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.open_gaps import OpenGap
+from crdtsync.hub.stages.edits.finder import Finder
 from crdtsync.hub.store.links import corrections, gaps, observation
-from crdtsync.hub.store.links.edit import Snapshot, next_edit
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot, next_edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
@@ -54,3 +55,23 @@ class Observer:
                 corrections.mark(link, name, Basis.FOUND, max(edit.time, arrival.time))
                 corrections.attribute_edits(link, arrival.correlation)
                 record.touch([name])
+
+
+class ForgottenRows:
+    """Stands in for the finder of a restored hub where the known rows have a base, as in a shop or a one-way source.
+
+    A row that is newer than the backup has none.  Another system may have changed or deleted its copy of that row.
+    """
+
+    def __init__(self, route: Route, others: Finder) -> None:
+        self._prefix, self._observer, self._others = route.link_prefix, Observer(route), others
+
+    def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
+        return self._finder(work, record, snapshot).screen(work, record, snapshot, arrival)
+
+    def find(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
+        return self._finder(work, record, snapshot).find(work, record, snapshot, arrival)
+
+    def _finder(self, work: Work, record: Record, snapshot: Snapshot) -> Finder:
+        link = work.link(record, self._prefix)
+        return self._observer if link.found or (snapshot[EXISTS] and not link.may_exist) else self._others

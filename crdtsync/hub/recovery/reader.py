@@ -15,7 +15,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.finder import RecoveringFinder
 from crdtsync.hub.recovery.held_rows import ANSWERING, UNDECIDED
 from crdtsync.hub.recovery.lost_time import OUTDATED
-from crdtsync.hub.recovery.observer import Observer, is_observed
+from crdtsync.hub.recovery.observer import ForgottenRows, Observer, is_observed
 from crdtsync.hub.recovery.open_gaps import OpenGap, compared_gap, note_former_keys, open_gap
 from crdtsync.hub.recovery.restored_tables import RestoredTable
 from crdtsync.hub.rules.extension import Reader
@@ -33,6 +33,9 @@ class RecoveringReader:
         self._reader, self._route, self._flow = reader, reader.route, reader.route.flow
         self._readers = [one for one in routes.values() if one.flow.inbound and one.flow.entity == self._flow.entity]
         self._finder = RecoveringFinder(self._route, reader.finder)
+        # The orders of a shop that is only read are taken before their copies are compared; see `rounds.py`.
+        has_copies = any(one.two_way for one in self._readers)
+        self._may_have_copies = has_copies and (self._route.two_way or not self._route.is_shop)
 
     def take(self, work: Work, reading: Reading) -> Finding:
         arrival, gap = reading.arrival, open_gap(work.state, self._flow.name)
@@ -47,6 +50,8 @@ class RecoveringReader:
             return reading.finding("ignored")  # the pass after the answer reads the row
         if work.cached(OUTDATED + self._flow.name) or (gap and gap.lacks_base):
             arrival.origin = replace(arrival.origin, follows_failure=True)
+        if gap and gap.state_time and self._may_have_copies:
+            return self._reader.take(work, reading, ForgottenRows(self._route, self._finder))
         return self._reader.take(work, reading, self._finder)
 
     def _observe(self, work: Work, reading: Reading, gap: OpenGap) -> Finding:

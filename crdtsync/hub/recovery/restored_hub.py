@@ -14,7 +14,7 @@ from contextlib import closing
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.records.merged import VERSION_STEP, next_version
 from crdtsync.hub.recovery.held_rows import ANSWERING, QUESTION, UNDECIDED
-from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED, RESTORED, lost_since
+from crdtsync.hub.recovery.lost_time import FORGETFUL, LOST_SINCE, OUTDATED, RESTORED, lost_since
 from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, open_gap
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.rules.presence import is_away
@@ -95,6 +95,8 @@ def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
             if flow.inbound and not flow.dry_run:
                 store.rows.put(OUTDATED + flow.name, now)
                 store.rows.put(LOST_SINCE + flow.name, lost_since(store.rows, flow.name) or since)
+            if flow.outbound:
+                store.rows.put(FORGETFUL + flow.name, True)
             verify_at_once(pipeline, flow, "lost", reason, state_time=since)
 
 

@@ -15,7 +15,6 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.changed_keys import find_similar_rows
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.doubled_rows import report_doubles
-from crdtsync.hub.recovery.forgotten_rows import deleted_since_backup
 from crdtsync.hub.recovery.link_notes import LinkNotes
 from crdtsync.hub.recovery.open_gaps import WITHIN_TRANSACTIONS, OpenGap, note_former_keys, note_older_dump
 from crdtsync.hub.recovery.questions import Questions
@@ -43,14 +42,11 @@ class _Repairs(Repairs):
         self._gap = gap
 
     def take(self, events: list[Event], *, is_baseline: bool = True) -> None:
-        """A database's rows may be edits from a restored hub's lost time, so they are not taken for old ones.
-
-        Nor is a deletion in any system.  The hub may never have seen that row, whose copies would then win.
-        """
+        """A database's rows may be edits from a restored hub's lost time, so they are not taken for old ones."""
         gap = self._gap
         for event in events if gap.loaded_at else ():  # so that one undo takes all of a reload back
             event.transaction = gap.transaction or f"load-{gap.id}"
-        may_be_recent = gap.state_time and (self._side.route.exact or all(event.deleted for event in events))
+        may_be_recent = gap.state_time and self._side.route.exact
         super().take(events, is_baseline=is_baseline and not may_be_recent)
 
 
@@ -69,7 +65,6 @@ class SourceRecovery(SourcePass):
         self._taken: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # the last keys of rows that the pass has taken
         self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
         self._is_load_unjudged = gap.loaded_at > 0
-        self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
         self._remainders: Remainders | None = None
 
     def run(self) -> Steps[Question | None]:
@@ -265,21 +260,9 @@ class SourceRecovery(SourcePass):
     def _may_have_lost_insert(self, mismatch: Mismatch) -> bool:
         return not mismatch.link.synced
 
-    def _judge_vanished(self, vanished: dict[str, Vanished], doubtful: dict[str, Vanished]) -> Steps[None]:
-        for deletions in deleted_since_backup(self._job, self._gap.state_time):
-            refused = self.repairs.keys_with_refused_events  # a present row may have such a key, and no link
-            self._forgotten |= {key: event for key, event in deletions.items() if key not in refused}
-            yield from self._rest(asked_system=True)
-        forgotten = {key: Vanished(each.version, each.ref) for key, each in self._forgotten.items()}
-        yield from super()._judge_vanished(vanished | forgotten, doubtful)
-
     def _delete(self, vanished: dict[str, Vanished]) -> Steps[None]:
         self._gone.extend(vanished)
-        if forgotten := [self._forgotten[key] for key in vanished if key in self._forgotten]:
-            yield from self._timing.catch_up(self._clock.time())
-            self.repairs.take(forgotten)
-            self.tally.add_repaired(len(forgotten))
-        yield from super()._delete({key: each for key, each in vanished.items() if key not in self._forgotten})
+        yield from super()._delete(vanished)
 
     def _note_undeleted(self, left: list[Mismatch], vanished: dict[str, Vanished]) -> None:
         if any(each.link.version > vanished[each.key].version for each in left):

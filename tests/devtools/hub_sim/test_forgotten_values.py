@@ -127,7 +127,7 @@ def test_a_node_that_freezes_just_before_it_takes_its_roles_listens_again(open_s
     assert site.time.run_until(lambda: woken.roles and not site.hubs["b"].roles, 20)
 
 
-def test_a_lost_echo_is_recognised_by_a_value_from_before_a_rename(open_site):
+def test_a_renamed_record_waits_for_an_answer_if_a_delivery_has_lost_its_answer_and_its_echo(open_site):
     site = open_site("a")
     site.update(site.erp, 1, name="second")
     site.hold("stream/branch")
@@ -137,7 +137,9 @@ def test_a_lost_echo_is_recognised_by_a_value_from_before_a_rename(open_site):
     site.branch.lose_log()
     site.hold()
     site.time.sleep(8)
-    assert site.values(2) == ["fourth", "fourth"]
+    assert site.values(2) == ["fourth"]
+    site.answer("erp")
+    assert (site.values(1), site.values(2)) == ([], ["fourth", "fourth"])
 
 
 def test_a_restore_does_not_spread_a_value_that_has_lost_a_conflict(open_site):

@@ -149,8 +149,9 @@ def answer_about_receipt(trial, answer):
     trial.check_rest()
 
 
+@pytest.mark.parametrize("has_log", [True, False])
 @pytest.mark.parametrize("is_booked", [False, True])
-def test_a_restored_hub_asks_about_a_receipt_for_a_product_that_it_has_forgotten(trial, is_booked):
+def test_a_restored_hub_asks_about_a_receipt_for_a_product_that_it_has_forgotten(trial, is_booked, has_log):
     def receive():
         trial.act(trial.tables, "receive", BULB, 5)
         trial.move_units(trial.tables, BULB, 5)
@@ -164,6 +165,8 @@ def test_a_restored_hub_asks_about_a_receipt_for_a_product_that_it_has_forgotten
             receive()
     if not is_booked:
         receive()
+    if not has_log:
+        trial.tables.lose_log()
     wait(2)
     answer_about_receipt(trial, letters.drop if is_booked else partial(letters.replay, wait=0))
 

@@ -1,5 +1,6 @@
 """A REST API beside a database, as the guide describes it: existing records, `hub plan`, types and schedules."""
 
+import shutil
 import sqlite3
 from contextlib import closing, nullcontext
 
@@ -9,7 +10,7 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors.http.rest.hints import HINT
-from crdtsync.hub.operations import letters
+from crdtsync.hub.operations import actions, letters
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.store import state
@@ -18,6 +19,7 @@ from tests.hub.connectors.rest_api import rest  # noqa: F401
 from tests.hub.connectors.test_rest import LOCAL, file, scan
 from tests.hub.contract import SECONDS
 from tests.hub.helpers import ready, rows
+from tests.hub.identity.support import until_healthy
 from tests.system.integration.waiting import until
 
 # ruff: noqa: F811
@@ -270,3 +272,35 @@ def test_of_two_values_that_of_the_earlier_system_wins_and_another_spelling_is_n
     shop.rest.edit(2, name="Anne", credit=12)
     assert changes(text) == [("crm", "1: name 'Anne' becomes 'Ann'")]
     assert changes(text.replace(DATABASE, "") + DATABASE) == [("shop", "1: name 'Ann' becomes 'Anne'")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("direction", ["out", "both"])
+def test_a_restored_hub_does_not_create_a_record_again_unasked(shop, hub, tmp_path, direction):
+    source = shop.flow().replace('"both"', '"in"')
+    text = shop.file(MATCH if direction == "both" else "", direction=direction, more=source)
+
+    def insert(name):
+        shop.run(f"INSERT INTO customers (email, name) VALUES ('{name}@x', '{name}')")
+        until(lambda: name in shop.names()[1], SECONDS)
+
+    with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)):
+        insert("Di")
+    shutil.copytree(tmp_path / "node", tmp_path / "older")
+    with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)) as running:
+        insert("Ed")
+        until_healthy(running)
+    with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
+        store, waiting = running.pipeline.state, state.DEAD_LETTERS
+        if direction == "both":
+            until(lambda: rows(running, state.OPEN_CONFLICTS), SECONDS)
+            (question,) = rows(running, state.OPEN_CONFLICTS)
+            actions.resolve(store, question["id"], side="shop", by="test", reason="Checked.")
+        until(lambda: rows(running, waiting) or shop.names()[1].count("Ed") > 1, SECONDS)
+        assert shop.names()[1].count("Ed") == 1
+        (letter,) = rows(running, waiting)
+        assert "The hub was restored" in letter["reason"]
+        del shop.rest.items[next(id for id, each in shop.rest.items.items() if each["name"] == "Ed")]
+        letters.replay(store, [letter["id"]])
+        insert("Flo")
+        until(lambda: shop.names()[1].count("Ed") == 1 and not rows(running, waiting), SECONDS)

@@ -110,11 +110,10 @@ def test_an_answer_for_good_does_not_cover_the_emptying_of_the_table(site):
     assert count(site.shop) == 20
 
 
-@pytest.mark.parametrize("directions", [("in", "out"), TWO_WAY], ids=["one-way", "two-way"])
-def test_a_flow_that_is_not_verified_sets_a_burst_aside_until_it_is_replayed(site, directions):
+def test_a_flow_that_is_not_verified_sets_a_burst_aside_until_it_is_replayed(site):
     site = site()
     insert(site.erp, range(1, 41))
-    site.start(erp="verify = false", directions=directions)
+    site.start(erp="verify = false")
     site.await_equal()
     store = site.store
     delete(site.erp, "id = 1")

@@ -7,7 +7,6 @@ import pytest
 from crdtsync.hub.connector import Event
 from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.lost_time import LOST_SINCE, OUTDATED, date_lost_changes
 from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.stages.inbound import intake
 from crdtsync.hub.stages.inbound.arrivals import CLOCK_AHEAD_MAX, arrivals_of, version_of
@@ -38,15 +37,6 @@ def test_an_id_that_came_before_is_a_repeat_unless_its_letter_is_replayed(attemp
     page = [Event("", {}, id=id) for id in ("old", "new", "new", "", "")]
     arrivals = arrivals_of(page, Origin("inbox", NOW, attempts=attempts), "page", ["old"])
     assert [number for number, each in enumerate(arrivals) if each.duplicate] == repeats
-
-
-def test_a_scanned_row_is_an_edit_only_if_it_has_changed_in_the_time_that_the_hub_has_lost(stages):
-    page = [Event("", {}, time=time) for time in (None, 499, 501)]
-    rows, origin = start(stages, "Api").store.rows, Origin("scan", NOW, "a.item", baseline=True)
-    rows.put(OUTDATED + "a.item", NOW)
-    rows.put(LOST_SINCE + "a.item", 500)
-    date_lost_changes(rows, origin, arrivals := arrivals_of(page, origin, "page", ()))
-    assert [each.origin.baseline for each in arrivals] == [True, True, False]
 
 
 def test_the_position_is_stored_only_with_the_last_part_of_a_large_page(stages, monkeypatch):

@@ -169,9 +169,6 @@ def test_a_row_that_is_newer_than_the_backup_is_adopted_with_its_level(business)
     business.agree_on(LAMP, DESK, rug)
     before = written(business)
     business.restore_hub()
-    if business.shop:  # which has brought the record back without its counter
-        assert business.site.question()["held"] == {"items": 1}
-        business.site.answer("merge")
     business.agree_on(LAMP, DESK, rug)
     assert written(business) == before
     assert business.site.record("3") == {"title": "Rug", "sold": 100, "stock": 30}

@@ -1,7 +1,4 @@
-"""A restored hub counts no forgotten copy twice, also in flows that are not verified and get no gap.
-
-If another flow of the table is verified, the hub holds the rows that differ, and asks.
-"""
+"""A restored hub compares the two-way tables whose flows have `verify = false` too."""
 
 import pytest
 
@@ -14,11 +11,10 @@ pytestmark = pytest.mark.long
 __all__ = ["pair"]
 
 
-@pytest.fixture(autouse=True, params=[["erp"], ["branch"], ["erp", "branch"]], ids=" and ".join)
+@pytest.fixture(autouse=True, params=[["erp"], ["erp", "branch"]], ids=" and ".join)
 def unverified(request, monkeypatch):
     settings = dict.fromkeys(("erp", "branch"), "verify_every = 0") | dict.fromkeys(request.param, "verify = false")
     monkeypatch.setattr(test_forgotten_rows, "FLOWS", "".join(flow(name, extra=settings[name]) for name in settings))
-    return request.param
 
 
 def start_with_late_erp(site, erp):
@@ -30,7 +26,7 @@ def start_with_late_erp(site, erp):
 
 
 @pytest.mark.parametrize("key", [1, 2], ids=["same key", "changed key"])
-def test_a_row_counts_once_if_its_copy_is_read_first(site, pair, unverified, key):
+def test_a_row_counts_once_if_its_copy_is_read_first(site, pair, key):
     erp, branch = pair
 
     def copy():
@@ -42,10 +38,9 @@ def test_a_row_counts_once_if_its_copy_is_read_first(site, pair, unverified, key
     forget(site, "restore", pair, copy, COUNTED)
     execute(branch, "UPDATE items SET price = price + 1")
     start_with_late_erp(site, erp)
-    if len(unverified) == 1:
-        assert (rows(erp), rows(branch)) == ([(key, "Lamp", 10, "red")], [(key, "Lamp", 11, "red")])
-        site.answer("branch")
-        site.wait(40)
+    assert (rows(erp), rows(branch)) == ([(key, "Lamp", 10, "red")], [(key, "Lamp", 11, "red")])
+    site.answer("branch")
+    site.wait(40)
     assert rows(erp) == rows(branch) == [(key, "Lamp", 11, "red")]
     assert not site.status()
 

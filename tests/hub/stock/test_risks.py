@@ -32,7 +32,6 @@ direction = "both"
 resource = "products"
 key = "sku"
 map = { points = "points", stock_berlin = "berlin" }
-verify = true
 
 [[flows]]
 system = "shop"
@@ -76,17 +75,6 @@ def test_a_shop_that_would_count_twice_is_refused(tmp_path, sound, risky, words)
     line = next(number for number, text in enumerate(FILE.splitlines(), 1) if sound in text)
     with pytest.raises(ConfigError, match=f"hub.toml:{line}.*{words}"):
         warnings(tmp_path, FILE.replace(sound, risky))
-
-
-def test_a_flow_that_reads_counts_of_what_the_hub_writes_must_be_verified(tmp_path):
-    line = FILE.splitlines().index("verify = true") + 1
-    with pytest.raises(ConfigError, match=f"hub.toml:{line}.*taken for a count.*Remove verify = false"):
-        warnings(tmp_path, FILE.replace("verify = true", "verify = false"))
-
-
-@pytest.mark.parametrize("correction", ["counts = false", 'read_only = ["stock_berlin"]'])
-def test_a_flow_that_cannot_mistake_a_written_level_needs_no_verification(tmp_path, correction):
-    assert warnings(tmp_path, FILE.replace("verify = true", f"verify = false\n{correction}")) == []
 
 
 def test_the_warning_names_the_line_and_the_loss(tmp_path):

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from crdtsync.errors import ConfigError
 from tests.hub.clock import clock
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import has, site
@@ -53,17 +52,9 @@ def test_a_person_is_asked_if_the_copy_has_deleted_all_rows(site, hub):
     both_keep(site, [])
 
 
-def flows_with(setting):
-    return re.sub(r"(?m)^map = .*$", 'key = "*"', MAPPED) + f"follow_renames = true\n{setting}\n"
-
-
-def test_a_copy_that_could_never_be_compared_is_refused(site, hub):
-    with pytest.raises(ConfigError, match="Replace verify = false with verify_every = 0"):
-        start(site, hub, KEYLESS, flows_with("verify = false"), both_migrate=True)
-
-
 def test_a_deletion_counts_in_a_copy_that_is_compared_only_after_a_gap(site, hub):
-    source, target = start(site, hub, KEYLESS, flows_with("verify_every = 0"), both_migrate=True)
+    flows = re.sub(r"(?m)^map = .*$", 'key = "*"', MAPPED) + "follow_renames = true\nverify = false\n"
+    source, target = start(site, hub, KEYLESS, flows, both_migrate=True)
     target.run(DROP, DELETE(1))
     clock.sleep(20)
     source.run(DROP)

@@ -16,7 +16,7 @@ S = TypeVar("S", bound=Server)
 
 READING = ("check", "count", "data_epoch", "fetch", "identity", "look_up", "read_range")
 WRITING = ("leave_mark", "put_back", "write")
-PAGED = ("poll", "scan", "scan_deleted", "stream")
+PAGED = ("poll", "scan", "stream")
 
 
 class Address(Table, kw_only=True):

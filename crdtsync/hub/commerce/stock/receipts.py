@@ -21,7 +21,8 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.ledger_reads import LONG_AGO, found_at
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery.lost_time import RESTORED, lost_since
+from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.recovery.lost_time import RESTORED
 from crdtsync.hub.store.links.edit import EXISTS, TICK, Time
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
@@ -29,6 +30,12 @@ from crdtsync.hub.store.links.marks import Basis
 
 class MayBeIncluded(Invalid):
     """Only a person can tell whether a record's level includes a receipt."""
+
+    def __init__(self, record: Record) -> None:
+        super().__init__(
+            f"The hub has only found the level of {record.name} after a restore or a gap in a log, so it cannot "
+            "tell whether that level includes this receipt. If it does, drop this letter, and otherwise replay it."
+        )
 
 
 class Receipts:
@@ -39,7 +46,7 @@ class Receipts:
         readers = [each for each in routes if each.flow.inbound and not (each.flow.movements or each.flow.dry_run)]
         self._own = [each for each in readers if each.flow.system == route.flow.system]
         self._shops = {each.flow.system for each in readers if not each.flow.counts}
-        self._flow, self._system, self._field, self._fold_after = route.flow.name, route.flow.system, field, fold_after
+        self._system, self._field, self._fold_after = route.flow.system, field, fold_after
 
     def is_archived(self, work: Work, posted: Posted | None) -> bool:
         """Return whether the deletion of a receipt only tidies up its table."""
@@ -56,6 +63,8 @@ class Receipts:
         # A row that is in the same page as its receipt has not been merged yet.
         links = [link for route in self._own if (link := work.link(record, route.link_prefix)).exists]
         if not (links or record.merged.exists):
+            if held_rows.is_listed(work, record.entity, record.key):  # a restored hub has found it in another system
+                raise MayBeIncluded(record)
             raise Invalid(
                 f"The receipt is for {record.name}, which does not exist. Correct or delete the receipt, or add "
                 "that record without these goods, and the hub books them.",
@@ -66,15 +75,10 @@ class Receipts:
                 f"The receipt is for {record.name}, which has no `{self._field}` to add to. Correct or delete the "
                 "receipt, or enter a count that includes these goods and drop this letter."
             )
-        if entered <= lost_since(work.state.rows, self._flow):
-            return entered
         first_levels = [link.edits[EXISTS].time for link in links if EXISTS in link.edits]
         count, is_doubtful = record.merged.winners.get(self._field), self._may_be_included(work, record, links, entered)
         if is_doubtful and not (is_confirmed and count):
-            raise MayBeIncluded(
-                f"The hub has only found the level of {record.name} after a restore or a gap in a log, so it cannot "
-                "tell whether that level includes this receipt. If it does, drop this letter, and otherwise replay it."
-            )
+            raise MayBeIncluded(record)
         if count is not None and (is_doubtful or self._has_first_level(record)):
             first_levels.append(count.time)
         return max([entered, *(time + 2 * TICK for time in first_levels)])

@@ -234,7 +234,8 @@ class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdent
             return send(self.client, self.settings, flow, writes)
         if flow.name not in self._writers:
             notes, timeout = self.stored_notes, self.settings.timeout
-            self._writers[flow.name] = Writer(self._reader(flow), self.flows, notes, timeout, self.clock)
+            reader = self._reader(flow)
+            self._writers[flow.name] = Writer(reader, self.flows, notes, timeout, self.clock, self.may_have_created)
         self._writers[flow.name].begin_batch()
         return one_by_one(self._writers[flow.name].write, writes)
 

@@ -259,10 +259,6 @@ class WooCommerce(
                 self._kept(flow).hide(page.events)
             yield page
 
-    def scan_deleted(self, flow: Flow, since: float) -> Iterator[Page]:
-        if flow.resource == "products":
-            yield from self.reader.trashed_products(since)
-
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
         return self.reader.fetch(flow.resource, refs)
 

@@ -22,7 +22,6 @@ from crdtsync.hub.connectors.woocommerce.events import (
     deletion,
     departure,
     is_record,
-    last_state,
     modified,
     translate,
 )
@@ -140,17 +139,6 @@ class Reader:
             *earlier, last = [*self._listed(resource, items, now, flow.resource)] or [[]]
             yield from (Page(events, total=total) for events in earlier)
             yield Page(last, number, total)
-
-    def trashed_products(self, since: float) -> Iterator[Page]:
-        """The simple products that were moved to the trash from a time on.  The writer takes no others out of it.
-
-        It reads the whole trash, since a list by time can lack the latest changes.
-        """
-        for items, _, _ in self._api.pages("products", QUERIES["products"] | {"status": "trash"}):
-            items = [item for item in items if item.get("type") == "simple" and modified(item) >= int(since)]
-            present = self._read_after_undo("products", [[0, item["id"]] for item in items])
-            events = [last_state(item) for item, found in zip(items, present, strict=True) if found.deleted]
-            yield Page(self.view().of_listed(events, ["products"]))
 
     def _listed(
         self, resource: str, items: list[Item], now: int, only: str = "", *, are_changes: bool = False

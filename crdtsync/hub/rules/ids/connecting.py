@@ -30,7 +30,7 @@ def connect(
     connector.term = current_term.get()
     connector.hub_id = lambda: found.hub if (found := known.load(store, system)) else ""
     connector.existing_records = partial(apis.records_after_first_copies, config, store)
-    doubt_notes(connector, store.rows)
+    doubt_notes(connector, store)
     extension_of(config).equip(config, store, connector)
     if has_record is not None:
         connector.has_record = has_record

@@ -15,7 +15,6 @@ from crdtsync.hub.mapping.pages import EXTREME, Finding, Origin
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.gaps import Gaps
-from crdtsync.hub.recovery.lost_time import date_lost_changes
 from crdtsync.hub.recovery.reader import RecoveringReaders
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
@@ -153,8 +152,6 @@ class Intake:
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.left)
-                if self._dates_rows:
-                    date_lost_changes(work.state.rows, origin, arrivals)
                 if has_moves:
                     self._move_effects.mark(work, arrivals)
                 if has_cascades:

@@ -26,7 +26,7 @@ def take_row(link: Link, snapshot: Snapshot, version: Version) -> None:
     row = link.known | link.pending | snapshot if snapshot[EXISTS] else {EXISTS: False}
     for name in link.pending.keys() & link.written.keys():  # only an echo shows that a counter's answer was rounded
         link.written[name].stored = link.pending[name]
-    link.version = version
+    link.version, link.history = version, None  # a shop's next event starts one from this row
     observation.rewind(link, AS_IT_IS, row)
     is_same_row = row[EXISTS] and not link.was_deleted_by_hub
     written = link.written.items() if is_same_row else ()

@@ -26,6 +26,7 @@ from crdtsync.hub.connectors.httpclient import Response
 from crdtsync.hub.kit import expressions, jsontext
 
 IDEMPOTENCY_SECONDS = 23 * 3600  # APIs commonly keep such a key for a day
+FORGOTTEN = "The hub was restored from a backup that lacks this record's creation"
 
 
 class Created(NamedTuple):
@@ -40,9 +41,14 @@ class Creator:
         self._flow, self._options, self._call = self._resource.flow, self._resource.options, self._resource.calls.create
         self._is_read, self._timeout = is_read, timeout
 
-    def create(self, write: Write) -> Created | Result:
-        """A look-up has not found the record.  Raises Unavailable and Ended."""
+    def create(self, write: Write, *, may_be_forgotten: bool) -> Created | Result:
+        """A look-up has not found the record.  Raises Unavailable and Ended.
+
+        `may_be_forgotten`: a restored hub may have lost the note of an earlier creation, and its idempotency key.
+        """
         record, earlier = whole(write, self._flow), self._creations.get(write.key)
+        if may_be_forgotten and earlier is None:
+            earlier = Creation(write.id, "", "", {}, 0, 0, is_open=False)
         body, target = body_of(record, record, self._flow), self._target(record)
         token, began = write.id, time.time()
         if is_repeat := earlier is not None and self._is_recognised(earlier):
@@ -154,10 +160,11 @@ class Creator:
         if not earlier.is_open and earlier.write != write.id and is_replay:
             return
         self._creations.put(write.key, earlier._replace(write=write.id, content=digest(record), is_open=False))
+        cause = "The answer to this record's creation was lost" if earlier.token else FORGOTTEN
         raise Ended(
             Result(
                 "rejected",
-                f"The answer to this record's creation was lost, so {self._flow.system} may have it already. Look "
+                f"{cause}, so {self._flow.system} may have it already. Look "
                 "there. If it is missing, replay this letter. If it is there and the hub has not recognised it, delete "
                 f"it there first. {remedy}, so that the hub can find out by itself.",
             )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from crdtsync.hub.connector import Notes, Result, Unavailable, Write
@@ -25,7 +25,16 @@ from crdtsync.support.clock import Clock
 
 
 class Writer:
-    def __init__(self, reader: Reader, flows: Sequence[Flow], notes: Notes, timeout: float, clock: Clock) -> None:
+    def __init__(
+        self,
+        reader: Reader,
+        flows: Sequence[Flow],
+        notes: Notes,
+        timeout: float,
+        clock: Clock,
+        may_have_created: Callable[[Flow, str], bool],
+    ) -> None:
+        self._may_have_created = may_have_created
         self._reader, self._resource, self._pairs = reader, reader.resource, reader.pairs
         self._flow, self._options = self._resource.flow, self._resource.options
         self._finder, self._creations = Finder(self._resource), Creations(notes, self._flow)
@@ -81,7 +90,8 @@ class Writer:
             return result
         if not self._flow.creates:
             return None
-        if isinstance(created := self._creator.create(write), Result):
+        may_be_forgotten = self._may_have_created(self._flow, write.key)
+        if isinstance(created := self._creator.create(write, may_be_forgotten=may_be_forgotten), Result):
             return created
         if created.is_repeat:
             return self._editor.update(write, created.ref) or Result("retry", "The new record has gone again.")
