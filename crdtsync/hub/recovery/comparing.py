@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 
-from crdtsync.hub.config.ids import holds_rows, is_local
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.operations.comparison import Mismatch, Vanished
@@ -44,7 +43,6 @@ class Comparing(Pass):
         for _, mismatches, _ in self._listed():
             if any(map(comparison.awaits_rename, mismatches)):
                 raise Abandoned
-            yield from self._require_own_ids(mismatches)
             standings = zip(mismatches, comparison.standings(mismatches, takes_unknown=True), strict=True)
             self.repairs.take([each.event for each, standing in standings if each.event and standing == "counts"])
             yield from self._rest(asked_system=True)
@@ -58,18 +56,9 @@ class Comparing(Pass):
         yield from self._timing.catch_up(self._clock.time())
         if self._drop_moves(lambda key, _: key in unfound or self._may_be_other_row(key)) or unfound:
             raise Abandoned  # the next pass lists those rows under their own keys
-
-    def _require_own_ids(self, rows: list[Mismatch]) -> Steps[None]:
-        """A new row may have been listed under the key of a lost record, whose local id only the log shows as reused.
-
-        That record would not be missed, and a later pass would take its absence for a deletion.
-        """
-        config = self._job.pipeline.config
-        keys = [each.key for each in rows if each.differences and each.link.exists]
-        if keys and is_local(config, self._flow.entity) and holds_rows(config, self._flow):
-            yield from self._timing.catch_up(self._clock.time())
-            if self._lacks_row(*keys):
-                raise Abandoned
+        kept = [each.key for each in comparison.expected(sorted(comparison.confirmed)) if each.link.exists]
+        if kept and self._lacks_row(*kept):
+            raise Abandoned  # the second look has met a new row with a lost one's local id, as the log has shown by now
 
     def _missing(self) -> Steps[dict[str, Vanished]]:
         """Return the records that the table should have, or is thought to have, and has not listed."""

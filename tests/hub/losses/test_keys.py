@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.operations.comparison import Comparison
 from tests.hub.losses.site import execute, flow, rows
 
 PEOPLE = "CREATE TABLE people (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, city TEXT)"
@@ -56,6 +57,26 @@ def test_an_id_that_is_reused_before_the_hub_is_back_is_a_new_record(site, offic
     site.answer("hub" if keeps else restored)
     expected = ["Ada", "Beatrice", "Cleo", "Dev"] if keeps else ["Ada", "Bea", "Dev"]
     site.until(lambda: all((names(each), orders(each)) == (expected, [("Dev", "tea")]) for each in offices))
+
+
+def test_a_lost_row_is_held_although_its_id_is_reused_during_the_comparison(site, offices, monkeypatch):
+    office, till = offices
+    backup = till.back_up()
+    add(till, "Bea", "Hull")
+    site.wait(3)
+    deletions = Comparison.deletions
+
+    def reuse_id_first(comparison, vanished):
+        if vanished and "Dev" not in names(till):
+            add(till, "Dev", "Rye")
+        return deletions(comparison, vanished)
+
+    monkeypatch.setattr(Comparison, "deletions", reuse_id_first)
+    till.restore(backup)
+    site.wait(45)
+    assert names(office) == ["Ada", "Bea", "Dev"]
+    site.answer("hub")
+    site.until(lambda: names(till) == ["Ada", "Bea", "Dev"])
 
 
 def test_a_new_row_that_shares_half_its_values_with_a_lost_one_is_a_new_record(site, offices):
