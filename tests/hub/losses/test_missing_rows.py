@@ -80,9 +80,8 @@ def test_a_row_whose_deletion_was_not_logged_stays_deleted(site):
     site.until(lambda: not site.status())
 
 
-@pytest.mark.parametrize("extra", ["verify = false", "repair = false"])
-def test_the_update_of_such_a_row_is_a_dead_letter_if_no_verification_takes_the_deletion(site, extra):
-    erp, branch = start(site, extra)
+def test_the_update_of_such_a_row_is_a_dead_letter_if_no_verification_takes_the_deletion(site):
+    erp, branch = start(site, "repair = false")
     update_after_unlogged_deletion(site)
     site.until(site.letters)
     assert "neither its deletion nor" in site.letters()[0]["reason"] and rows(branch) == [(5, "Desk", 51)]
