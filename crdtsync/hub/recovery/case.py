@@ -7,10 +7,12 @@ from functools import cached_property
 from typing import Any
 
 from crdtsync.hub.config.checks import copies_json_null
+from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.equality import equal, equal_fields
 from crdtsync.hub.mapping.sameness import same
+from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.merged import TakenEdit
 from crdtsync.hub.records.record import Record
@@ -93,6 +95,8 @@ class Case:
         merged = self._record.merged
         if EXISTS in side.base:
             return sorted(side.base) if merged.version else []
+        if self._may_be_other_row(side, link):
+            return sorted(side.base.keys() & side.row.keys())
 
         def is_new(name: str) -> bool:
             if (values := earlier.of(self._record.key, name)) is None:
@@ -102,6 +106,15 @@ class Case:
             return is_known and not any(equal(side.row[name], each) for each in values)
 
         return sorted(name for name in side.base.keys() & side.row.keys() if name in self.counters or not is_new(name))
+
+    def _may_be_other_row(self, side: Side, link: str) -> bool:
+        """A restore sets a sequence back, so a new row can have a lost one's id.  Only a local id tells them apart."""
+        route = next(each for each in self.readers if each.flow.link == link)
+        if route.flow.has_local_ids or not has_generated_key(self._work.state, route.flow):
+            return False
+        match = match_fields(route.mapper.fields.entity)
+        is_matched = bool(match) and all(name in side.row and name not in side.base for name in match)
+        return not is_matched and self._record.merged.time_of(EXISTS) > INITIAL
 
     @property
     def finding_ids(self) -> dict[str, str]:

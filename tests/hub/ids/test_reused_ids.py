@@ -129,3 +129,20 @@ def test_a_new_row_differs_from_a_lost_one_in_its_personal_values(hub, office, t
     till(add("Dev"))
     answer(hub(text), "hub", "held")
     until_names(both, "Ada", "Ben", "Dev")
+
+
+def test_merge_keeps_a_logged_sale_from_before_the_question(hub, office, till, tmp_path):
+    for db in (both := [office, till]):
+        db("CREATE TABLE items (id INTEGER PRIMARY KEY, quantity integer)")
+    office("INSERT INTO items VALUES (1, 100)")
+    text = hub_file(*both, tables=["items"], entity='fields = { quantity = "sum" }')
+    running = ready(hub(text))
+    until_all(both, lambda db: db("SELECT quantity FROM items"), [(100,)])
+    copy(till.path, tmp_path / "backup")
+    till("UPDATE items SET quantity = quantity - 30")
+    until_all(both, lambda db: db("SELECT quantity FROM items"), [(70,)])
+    running.stop()
+    copy(tmp_path / "backup", till.path)
+    till("UPDATE items SET quantity = quantity - 3")
+    answer(hub(text), "merge", "held")
+    until_all(both, lambda db: db("SELECT quantity FROM items"), [(67,)])

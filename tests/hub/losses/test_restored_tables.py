@@ -7,6 +7,7 @@ from tests.hub.losses.site import execute, flow, rows
 pytestmark = pytest.mark.long
 
 LAMP, DESK, RUG = ("1", "Lamp", 10), ("2", "Desk", 90), ("3", "Rug", 5)
+COUNTED = '[entities.items]\nfields = { name = "lww", quantity = "sum" }\n'
 
 
 def start(site, direction="in", extra=""):
@@ -63,3 +64,22 @@ def test_a_new_row_replaces_no_record_that_an_answer_has_kept(site):
     insert(site, erp, ("2", "Chair", 7))
     (letter,) = site.letters()
     assert (rows(copy), "the key of a record that it lost" in letter["reason"]) == ([LAMP, DESK], True)
+
+
+def test_merge_mixes_no_new_row_with_the_lost_one_whose_id_it_has(site):
+    schema = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, quantity INTEGER)"
+    erp, copy = site.database("erp", schema), site.database("copy", schema)
+    execute(erp, "INSERT INTO items VALUES (1, 'Lamp', 100)")
+    site.start(flow("erp") + flow("copy"), entities=COUNTED)
+    site.wait(3)
+    backup = erp.back_up()
+    insert(site, erp, (2, "Desk", 90))
+    site.stop()
+    erp.restore(backup, as_dump=True)
+    execute(erp, "INSERT INTO items VALUES (2, 'Chair', 7)")
+    execute(erp, "UPDATE items SET name = 'Torch' WHERE id = 1")
+    site.start(flow("erp") + flow("copy"), entities=COUNTED)
+    site.wait(5)
+    site.answer("merge")
+    site.wait(5)
+    assert rows(erp) == rows(copy) == [(1, "Torch", 100), (2, "Desk", 90)]
