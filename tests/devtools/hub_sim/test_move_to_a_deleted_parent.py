@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.runner import run
+from crdtsync.devtools.hub_sim.runner import draw, run
 from crdtsync.devtools.hub_sim.scenarios.tables.base import Tables, draft_of
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import Layout
 
@@ -79,3 +79,11 @@ def test_such_an_edit_arrives_with_two_nodes_and_faults():
     stored = Path(__file__).with_name("plans") / "edit-waits-with-a-refused-move.json"
     verdict = run(msgspec.json.decode(stored.read_bytes(), type=Plan))
     assert verdict.ok, verdict.summary()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "scenario"), [(17, "shared-keys"), (2, "local-ids")])
+def test_a_one_way_copy_keeps_the_child_until_its_record_goes(seed, scenario):
+    verdict = run(draw(seed, scenario))
+    assert verdict.ok, verdict.summary()
+    assert not verdict.counters["excused: a cascade took a new child"]

@@ -6,6 +6,8 @@ carry the loss everywhere.  The deletion becomes a dead letter instead, as it wo
 If the deleting database has such a foreign key itself, and the hub reads the deletions of those rows there, then every
 row that is left is unseen.  Otherwise a row is unseen if it has changed since the deletion, or if the hub has yet to
 deliver it there.  If that database never gets these rows, the foreign key decides.
+
+A one-way copy of such databases waits too, or it would lose the row while a person has yet to decide about it.
 """
 
 from __future__ import annotations
@@ -28,6 +30,10 @@ REASON = (
     "Through a foreign key, the deletion would also delete {child}, which nobody has deleted. Delete that row in "
     "{system} or give it another parent, or bring its parent back with `crdtsync hub undo`."
 )
+REASON_IN_COPY = (
+    "Through a foreign key, the deletion would also take {child}, which nobody has deleted. The hub deletes the parent "
+    "here once that record has gone or has another parent."
+)
 
 
 def refusals(
@@ -37,7 +43,9 @@ def refusals(
     if not (deletions and connector.can("cascaded_rows")):
         return
     system, routes = route.flow.system, pipeline.routes.values()
-    readers = {each.flow.resource: each for each in routes if each.flow.system == system and _reports_deletions(each)}
+    own = [each for each in routes if each.flow.system == system]
+    readers = {each.flow.resource: each for each in own if not each.two_way and _gets_rows(each)}
+    readers |= {each.flow.resource: each for each in own if _reports_deletions(each)}
     if not readers:
         return
     writers = {(each.flow.system, each.flow.entity): each for each in routes if _gets_rows(each)}
@@ -48,7 +56,10 @@ def refusals(
             writer = reader and writers.get((deleter, reader.flow.entity))
             if reader is None or writer is None or page.key in found:
                 continue
-            if name := _name_if_unseen(pipeline, page, reader, writer, parent):
+            if not reader.flow.inbound:
+                if name := _name_if_kept(pipeline, page, reader, writer, parent):
+                    found[page.key] = REASON_IN_COPY.format(child=name)
+            elif name := _name_if_unseen(pipeline, page, reader, writer, parent):
                 found[page.key] = REASON.format(child=name, system=system)
     yield from ((key, Result("rejected", reason, curable=True)) for key, reason in found.items())
 
@@ -75,6 +86,17 @@ def _with_deleters(pipeline: Pipeline, route: Route, deletions: Sequence[Write])
     return found
 
 
+def _name_if_kept(pipeline: Pipeline, page: CascadedRows, copy: Route, writer: Route, parent: Record) -> str:
+    """Like `_name_if_unseen` for a row of a one-way copy."""
+    work, sources = Work(pipeline.state), pipeline.config.flows_about(copy.flow.entity)
+    has_other_source = any(each.inbound and each.system != writer.flow.system for each in sources)
+    with suppress(Invalid):
+        if writer.two_way and has_other_source and (key := copy.mapper.key(page.records[page.resource])):
+            record = work.record(copy.flow.entity, key)
+            return record.name if record.merged.exists and _is_unseen(pipeline, work, writer, parent, record) else ""
+    return ""
+
+
 def _name_if_unseen(pipeline: Pipeline, page: CascadedRows, reader: Route, writer: Route, parent: Record) -> str:
     """Name a row that the cascade reaches.  `writer` delivers such rows to the database that has deleted `parent`."""
     work, row = Work(pipeline.state), page.records[page.resource]
@@ -94,11 +116,15 @@ def _name_if_unseen(pipeline: Pipeline, page: CascadedRows, reader: Route, write
         return record.name  # the hub has yet to read it
     if not record.merged.exists:
         return ""  # its own deletion is due too
-    if writer.two_way and _refers_to(pipeline, work, writer, parent.entity):
-        return record.name
-    is_newer = record.merged.version > parent.merged.version or record.merged.time > parent.merged.time
-    is_unseen = is_newer or any(unread_values(reader, key, link, row)) or _is_undelivered(work, writer, record)
+    is_unseen = _is_unseen(pipeline, work, writer, parent, record) or any(unread_values(reader, key, link, row))
     return record.name if is_unseen else ""
+
+
+def _is_unseen(pipeline: Pipeline, work: Work, writer: Route, parent: Record, child: Record) -> bool:
+    if writer.two_way and _refers_to(pipeline, work, writer, parent.entity):
+        return True
+    is_newer = child.merged.version > parent.merged.version or child.merged.time > parent.merged.time
+    return is_newer or _is_undelivered(work, writer, child)
 
 
 def _is_undelivered(work: Work, writer: Route, record: Record) -> bool:

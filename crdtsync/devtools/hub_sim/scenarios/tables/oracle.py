@@ -42,6 +42,9 @@ class Oracle:
         self._hub_restores = [fault for fault in world.node_faults if fault.kind == "hub restore"]
         self._sources = layout.systems("in", "both")
         self.steps = steps_by_tag(databases)
+        steps = (step for some in self.steps.values() for step in some)
+        gaps = (each.by == "accident" or each.is_undone or each.missed_at is not None for each in steps)
+        self._has_gaps = bool(self._hub_restores) or any(gaps)
         self.rows = {name: present_rows(database, layout.tables) for name, database in databases.items()}
 
     def writes(self, tag: str) -> list[Step]:
@@ -93,11 +96,11 @@ class Oracle:
         directions = {self._layout.directions[step.system] for step in accidents}
         is_taken_back = "in" in directions or ("both" in directions and not was_copied)
         return self._excuses("a restore took a write back", is_taken_back) or self._excuses(
-            "a cascade took a new child", any(map(self._was_unseen, removals))
+            "a cascade took a new child", self._has_gaps and any(map(self._was_unseen, removals))
         )
 
     def _was_unseen(self, cascade: Step) -> bool:
-        """The limit: "a database deletes a parent, while another gives it a child", which the cascade then removes.
+        """Around a restore or a lost log, a cascade may remove a child that another database has given the parent.
 
         So the database that deleted the parent had not got that change.  One that has moved the child away had.
         """
