@@ -121,22 +121,36 @@ def test_a_write_that_has_seen_the_hubs_value_is_no_conflict(virtual_cluster, hu
     assert not conflicts(running, "")
 
 
+def before_next_commit(monkeypatch, write):
+    commit, written = Committer.commit, []
+
+    def commit_after_a_write(committer, work, **options):
+        if "item" in work.entities and work.entities["item"].changes and not written:
+            written.append(Context().run(write))
+        commit(committer, work, **options)
+
+    monkeypatch.setattr(Committer, "commit", commit_after_a_write)
+
+
 @pytest.mark.parametrize("edits", [0, 1], ids=["settled", "expanded"])
 def test_a_write_between_the_hubs_read_and_its_commit_is_not_lost(hub, systems, monkeypatch, edits):
     systems["erp"].put("1", n=10, name="Lamp")
     node = ready(hub(file('"max"' if edits else '"lww"', nodes=""))).node
     clock.sleep(5)
-    commit, written = Committer.commit, []
-
-    def commit_after_a_write(committer, work, **options):
-        if "item" in work.entities and work.entities["item"].changes and not written:
-            written.append(Context().run(node.map("item:1").update, {"n": 12}))
-        commit(committer, work, **options)
-
-    monkeypatch.setattr(Committer, "commit", commit_after_a_write)
+    before_next_commit(monkeypatch, lambda: node.map("item:1").update({"n": 12}))
     systems["erp"].put("1", n=11, name="Desk")
     ends_with(12, systems, node)
     assert node.get("item:1")["name"] == "Desk"
+
+
+@pytest.mark.parametrize("name", [None, "Lamp"])
+def test_a_deletion_between_the_hubs_read_and_its_commit_is_not_lost(hub, systems, monkeypatch, name):
+    systems["erp"].put("1", n=10, name=name)
+    node = ready(hub(file('"lww"', nodes=""))).node
+    clock.sleep(5)
+    before_next_commit(monkeypatch, lambda: node.delete("item:1"))
+    systems["erp"].put("1", n=10, name="Desk")
+    until(lambda: systems["erp"].get("1") is None and "item:1" not in node)
 
 
 @pytest.mark.threads
@@ -185,3 +199,29 @@ def test_a_write_that_breaks_a_rule_is_taken_back_and_reported(hub, systems):
     reasons = {letter["key"]: letter["reason"] for letter in views.dead_letters(store)}
     assert reasons.keys() == {"1", "2"} and "breaks the rule `positive`" in reasons["1"]
     assert "breaks the rule `positive`" in str(status.status(store)["warnings"])
+
+
+def test_the_report_keeps_the_values_that_were_taken_back_until_an_erasure(hub, systems):
+    running = ready(hub(file('{ references = "item" }', nodes="")))
+    store = running.pipeline.state
+    running.node.map("item:1").update({"n": "2", "name": "Lamp"})
+    until(lambda: "item:1" not in running.node)
+    assert [letter["payload"] for letter in views.dead_letters(store)] == [{"n": "2", "name": "Lamp"}]
+    actions.forget(store, "item", "1")
+    until(lambda: not list(views.dead_letters(store)))
+
+
+def test_a_refused_new_field_does_not_spoil_later_writes(hub, systems):
+    node = ready(hub(file('{ references = "item" }', nodes=""))).node
+    for values in {"name": "Lamp"}, {"n": "2"}, {"name": "Desk"}:
+        node.map("item:1").update(values)
+        clock.sleep(5)
+    assert (node.get("item:1").get("n"), systems["erp"].get("1", "name")) == (None, "Desk")
+
+
+def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems):
+    text = file('{ references = "item" }', nodes="").replace('name = "lww"', "name = { pii = true }")
+    node = ready(hub(f'hub.pii_key = "{"A" * 43}="\n{text}')).node
+    node.map("item:1").update({"n": "2", "name": "Ann"})
+    clock.sleep(10)
+    assert "item:1" not in node and systems["erp"].get("1") is None

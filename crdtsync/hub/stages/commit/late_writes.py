@@ -40,10 +40,11 @@ def _late_writes(work: Work, part: Part) -> Iterator[tuple[str, set[str]]]:
     for name, key, (stored, published) in zip(names, keys, before, strict=True):
         read = work.entity(part.entity).read_maps.get(key)
         present, expected = (comparable(stored, published.values), published.values) if read is None else (stored, read)
-        yield (
-            name,
-            {each for each in field_names(part.updates[name]) if not equal(present.get(each), expected.get(each))},
-        )
+        fields = set(field_names(part.updates[name]))
+        if expected and not present:  # it is deleted.  A map with only these fields would say that the others are empty
+            yield name, fields
+        else:
+            yield name, {each for each in fields if not equal(present.get(each), expected.get(each))}
 
 
 def _without(updates: Updates, fields: set[str]) -> Updates:

@@ -143,6 +143,7 @@ class Merger:
             record.updates |= self._map_updates(record, stored)
         else:
             record.delete = existed or not stored.keys() <= self.fields.ledgers
+            record.updates.clear()  # they would make the map anew
             for name in stored.keys() & self.fields.ledgers if merged.moved else ():
                 self._ledgers.forward(work, record, name)
                 record.delete = True

@@ -144,18 +144,19 @@ class ServiceEdits:
                 whole, sent = self._fields.unseal(record.merged.values | accepted), self._fields.unseal(accepted)
                 self._validator.check(as_none(whole), sent, self._conflicts.store.bucket.__contains__)
             except (Invalid, ValueError) as error:
-                self._refuse(record, list(accepted), error)
+                self._refuse(record, list(accepted), error, accepted)
                 return {}
         return accepted
 
-    def _refuse(self, record: Record, names: list[str], error: Exception) -> None:
+    def _refuse(self, record: Record, names: list[str], error: Exception, kept: dict[str, Any] | None = None) -> None:
+        """The report has the `kept` values, since no other system has them.  Personal ones have to be sealed."""
         log.warning("%s: the hub ignores a write through the API: %s", record.name, error)
         reason = f"The hub has taken back a program's write of {', '.join(names)}. {error}"
-        about = {"entity": record.entity, "key": record.key, "reason": reason}
+        about = {"entity": record.entity, "key": record.key, "reason": reason, "payload": kept}
         letter = dead_letters.letter("r" + state.digest(record.name)[:15], record.clock.time(), "report", STORE, None)
         record.rows[state.DEAD_LETTERS + letter["id"]] = letter | about
-        for name in self._fields.personal.intersection(names):
-            record.updates[name] = None  # it must not stay in clear text
+        # The merge overwrites only the record's fields.  Any other would stay, in clear text, and be refused again.
+        record.updates |= {name: None for name in names if name not in record.merged.values}
 
     def _is_merge_result(self, merged: Merged, editors: list[Editor], name: str, value: Any) -> bool:
         """Whether a value is the merge of the systems' edits: then another hub wrote it, during a partition."""
