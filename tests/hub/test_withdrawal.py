@@ -103,7 +103,7 @@ def test_another_row_with_the_same_key_changes_nothing(hub, systems, tmp_path, r
     if kind.endswith("rows"):
         erp.run("ALTER TABLE products REPLICA IDENTITY FULL")
     erp.run("INSERT INTO products VALUES (1, 'A', 'active'), (2, 'A', 'old')")
-    ready(hub("[entities.item]" + erp.flow("in", ACTIVE) + system("cache") + flow("cache", "out")))
+    ready(hub('[entities.item]\nkey_clash = "merge"' + erp.flow("in", ACTIVE) + system("cache") + flow("cache", "out")))
     erp.run("INSERT INTO products VALUES (3, 'A', 'draft')")
     erp.run("UPDATE products SET id = 'B' WHERE number = 3")
     erp.run("INSERT INTO products VALUES (4, 'C', 'active')")
