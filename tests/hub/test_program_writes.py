@@ -201,27 +201,36 @@ def test_a_write_that_breaks_a_rule_is_taken_back_and_reported(hub, systems):
     assert "breaks the rule `positive`" in str(status.status(store)["warnings"])
 
 
+POSITIVE = file('"lww"', nodes="").replace("fields.n", 'rules.positive = "n == `null` || n > `0`"\nfields.n', 1)
+
+
+def test_a_write_may_refer_to_a_record_that_has_yet_to_arrive(hub, systems):
+    node = ready(hub(file('{ references = "item" }', nodes=""))).node
+    node.map("item:1").update({"n": "2", "name": "Lamp"})
+    until(lambda: systems["erp"].get("1", "n") == "2")
+
+
 def test_the_report_keeps_the_values_that_were_taken_back_until_an_erasure(hub, systems):
-    running = ready(hub(file('{ references = "item" }', nodes="")))
+    running = ready(hub(POSITIVE))
     store = running.pipeline.state
-    running.node.map("item:1").update({"n": "2", "name": "Lamp"})
+    running.node.map("item:1").update({"n": -2, "name": "Lamp"})
     until(lambda: "item:1" not in running.node)
-    assert [letter["payload"] for letter in views.dead_letters(store)] == [{"n": "2", "name": "Lamp"}]
+    assert [letter["payload"] for letter in views.dead_letters(store)] == [{"n": -2, "name": "Lamp"}]
     actions.forget(store, "item", "1")
     until(lambda: not list(views.dead_letters(store)))
 
 
 def test_a_refused_new_field_does_not_spoil_later_writes(hub, systems):
-    node = ready(hub(file('{ references = "item" }', nodes=""))).node
-    for values in {"name": "Lamp"}, {"n": "2"}, {"name": "Desk"}:
+    node = ready(hub(POSITIVE)).node
+    for values in {"name": "Lamp"}, {"n": -2}, {"name": "Desk"}:
         node.map("item:1").update(values)
         clock.sleep(5)
     assert (node.get("item:1").get("n"), systems["erp"].get("1", "name")) == (None, "Desk")
 
 
 def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems):
-    text = file('{ references = "item" }', nodes="").replace('name = "lww"', "name = { pii = true }")
+    text = POSITIVE.replace('name = "lww"', "name = { pii = true }")
     node = ready(hub(f'hub.pii_key = "{"A" * 43}="\n{text}')).node
-    node.map("item:1").update({"n": "2", "name": "Ann"})
+    node.map("item:1").update({"n": -2, "name": "Ann"})
     clock.sleep(10)
     assert "item:1" not in node and systems["erp"].get("1") is None

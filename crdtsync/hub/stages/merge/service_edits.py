@@ -142,7 +142,8 @@ class ServiceEdits:
         if accepted and self._validator.needed:
             try:
                 whole, sent = self._fields.unseal(record.merged.values | accepted), self._fields.unseal(accepted)
-                self._validator.check(as_none(whole), sent, self._conflicts.store.bucket.__contains__)
+                # A record that it refers to may be on its way, and a write to the store cannot wait for that.
+                self._validator.check(as_none(whole), sent, lambda _: True)
             except (Invalid, ValueError) as error:
                 self._refuse(record, list(accepted), error, accepted)
                 return {}
