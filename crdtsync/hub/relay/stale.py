@@ -10,7 +10,7 @@ from __future__ import annotations
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store import sites
-from crdtsync.hub.store.links import gaps
+from crdtsync.hub.store.links import corrections, gaps, observation
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
@@ -57,7 +57,8 @@ def may_change_record(theirs: Link, ours: Link) -> bool:
 def as_finding(theirs: Link, ours: Link, id: str) -> Link:
     """Return the office's link, in which the site's row is no edit."""
     gaps.note_finding(ours, {EXISTS: False} | theirs.known, theirs.version, id, True, True)
-    ours.unmerged, ours.synced = id, theirs.synced
+    observation.note_event(ours, theirs.synced)
+    corrections.await_merge(ours, id)
     return ours
 
 
