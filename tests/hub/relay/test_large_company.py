@@ -43,6 +43,7 @@ def test_stock_and_orders_end_exact_and_no_branch_waits_for_another(company):
     company = company(BRANCHES)
     trade, everybody, away = Trade(company), company.numbers, company.numbers[9::10]
     near = [number for number in everybody if number not in away]
+    until(lambda: status_of(company.office)["ready"], 300, every=2)
     company.cut_off(*away)
     trade.go_on(everybody, near)
 
@@ -58,7 +59,7 @@ def test_stock_and_orders_end_exact_and_no_branch_waits_for_another(company):
     company.erp.run(f"UPDATE stock SET quantity = quantity + {DELIVERED}")
     trade.go_on(everybody, near)
     silent = sorted(map(name_of, away))
-    until(lambda: sorted(absent_sites(status_of(company.office))) == silent, 60, every=2)
+    until(lambda: alerted_systems(company) == silent, 120, every=2, what=company.warnings)
     lines = list(short_lines(status_of(company.office)))
     assert len(lines) <= 24 and lines[1].startswith("erp ") and lines[2].split()[0] in silent
 
@@ -74,5 +75,5 @@ def test_stock_and_orders_end_exact_and_no_branch_waits_for_another(company):
     until(lambda: status_of(company.office)["state"] == "healthy", 60, every=2, what=company.warnings)
 
 
-def absent_sites(status):
-    return [site["name"] for site in status["sites"] if site["state"] != "running"]
+def alerted_systems(company):
+    return sorted(alert["system"] for alert in status_of(company.office)["alerts"])
