@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
@@ -40,7 +41,7 @@ def compare_two_way_flows(config: HubConfig) -> None:
     """`verify = false` spares them only the regular passes.  After a gap, a write could undo an unread edit."""
     for flow in config.flows:
         if flow.inbound and not flow.verify and config.two_way(flow):
-            flow.verify, flow.verify_every = True, 0
+            flow.verify, flow.verify_every = True, Seconds(0)
 
 
 def _has_columns(config: HubConfig, flow: Flow) -> bool:

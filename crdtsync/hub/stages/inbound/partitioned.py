@@ -93,7 +93,7 @@ class ParcelReader(PageReader):
             tracker.take_findings(parcel.findings)
         page = dataclasses.replace(parcel.page, events=tracker.screen(parcel.page.events))
         if page.gaps:  # a partition numbers its own deliveries
-            page = with_lost_deliveries(page, self._store, self._system, worker)
+            page = with_lost_deliveries(page, self._pipeline.config, self._store, self._system, worker)
             worker.disconnect()
         if page.blocked is not None:  # before its gaps, so that nothing verifies a table that is held
             self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
