@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
+from functools import cache, lru_cache
 from itertools import chain
 from typing import Any, Literal
 
@@ -135,12 +135,13 @@ class Audiences:
                 and self._entities[system] <= group.rules[system].keys() <= config.entities.keys()
             }
         shapes, self._unusable = {}, set()
+        shaper = cache(lambda: Shaper(config, self._store, tables, ""))
         for system in systems:
             condition = config.systems[system].subset
             before = {name: rule for name, rule in self.stored_rules(system).items() if rule.condition == condition}
             before = {name: rule for name, rule in before.items() if name in config.entities}
             try:
-                shapes[system] = Shaper(config, self._store, tables, condition).shape(before, self._filling.is_filled)
+                shapes[system] = shaper().under(condition).shape(before, self._filling.is_filled)
             except Unusable:  # the site's own hub finds that too, and reports it
                 self._unusable.add(system)
         return shapes

@@ -9,6 +9,7 @@ A migration must neither empty a branch nor send it the others' rows.  So the ru
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -94,6 +95,12 @@ class Shaper:
         read = [(self._origins[entity], table) for entity, table in tables.items()]
         self._references = References(store, config.entities, config.flows, read)
         self._columns = {entity: self._columns_of(entity) for entity in config.entities}
+
+    def under(self, condition: str) -> Shaper:
+        """Return one for another condition.  A new one would look at the flows of all sites again."""
+        other = copy.copy(self)
+        other._condition = condition
+        return other
 
     def _columns_of(self, entity: str) -> dict[str, str]:
         """Return the present name of each field's column."""
