@@ -205,9 +205,10 @@ class Tables(Scenario):
         self._decisions.restores |= dict.fromkeys(row.restored, now)
         if row.restored and self.layout.directions[row.restored[0]] == "in":
             return row.restored[0]
-        if row.restored and row.previews["hub"] is None:  # whatever has been done to it since, it was deleted
-            return "hub"
         steps = steps_by_tag(self.databases)
+        is_new = tag in steps and all(step.after for step in steps[tag])  # it may have a deleted row's id
+        if row.restored and row.previews["hub"] is None and not is_new:  # whatever was done to it since, it was deleted
+            return "hub"
 
         def present(tag: str) -> Row | None:
             found = latest_row(steps, tag)
