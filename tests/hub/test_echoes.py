@@ -95,8 +95,9 @@ def test_an_echo_does_not_pass_off_a_refused_value_as_the_hubs(driven):
 
 
 def test_an_echo_of_values_that_break_a_rule_together_is_no_dead_letter(driven):
-    hub = driven("rules = { differ = 'x != y' }", rows={"K": {"x": 1, "y": 2}})
+    hub = driven(rows={"K": {"x": 1, "y": 2}})
     hub.write_through_the_api("K", x=2)
+    hub.restart(hub_file("rules = { differ = 'x != y' }"))
     hub.sync()
     assert hub.letters == []
 

@@ -59,7 +59,7 @@ FAMILIES = [
     # What any node may note about an entity or a record.  `notes.py` checks a site's writes.
     *_families("joins/ large/ inventory/decisions/ ids/*/drawn/ news-wanted/", "none", "all"),
     # What each node has to know of all systems.
-    *_families("backfills/ restored/ lost-since/ ranges/*/ inventory/series/", "names", "all"),
+    *_families("backfills/ restored/ lost-since/ forgetful/ ranges/*/ inventory/series/", "names", "all"),
     # What a site has to know of its own system and of the office's.
     *_families(
         """nodes/ identities/ paused/ gaps/ copied/ went-back/ additions/ additions/names/ known-tables/ table-models/

@@ -24,7 +24,7 @@ def require(system: str) -> None:
 
 def test_group_has_every_hub_target() -> None:
     found = {target.id for each in chosen(("hub",)) for target in each.targets}
-    assert found == {f"H{n}" for n in (*range(1, 16), *range(17, 26))} | {f"W{n}" for n in range(1, 10)}
+    assert found == {f"H{n}" for n in (*range(1, 16), *range(17, 26))} | {f"W{n}" for n in range(1, 12)}
 
 
 def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

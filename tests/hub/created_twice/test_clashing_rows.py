@@ -238,7 +238,7 @@ def test_with_ranges_old_rows_under_one_generated_id_are_two(driven, is_generate
     assert hub.questions == questions
 
 
-def test_a_row_that_only_a_verification_has_found_may_be_a_copy(driven):
+def test_a_new_row_that_only_a_verification_has_found_clashes_too(driven):
     hub = driven(CHOSEN)
     hub.a.read(hub.a.put("K", **LAMP))
     hub.b.put("K", **DESK)
@@ -251,4 +251,4 @@ def test_a_row_that_only_a_verification_has_found_may_be_a_copy(driven):
         record.dirty[hub.b.route.link_prefix] = hub.b.route.rules
     hub.stand(systems="a")
     hub.merge("K")
-    assert hub.questions == []
+    assert hub.questions == [("creation", "*")]

@@ -144,7 +144,8 @@ def test_a_commit_without_stored_results_waits_for_the_log_if_it_was_applied(wri
     writer.give_up()
     assert writer.needs_fence and writer.stored.lacks_results(["item"])
     assert writer.settle() == ({"item"} if is_applied else set())
-    assert not writer.needs_fence and writer.stored.lacks_results(["item"]) == is_applied
+    assert writer.stored.lacks_results(["item"]) == is_applied
+    assert not (writer.needs_fence or writer.stored.lacks_results(["item"]))  # this source has read its log at once
     writer.deliver()
 
 

@@ -132,7 +132,10 @@ class Numbers:
     def reason_to_wait(self, flow: Flow) -> Reason | None:
         """Return the source's reason, or else its own.  A fence ends by giving the source one, so that is read last."""
         needs_fence = self._is_starting or bool(self._unanswered) or self._mismatch_at is not None
-        return self._source.reason_to_wait(flow) or (conditions.FENCE.about(self._system) if needs_fence else None)
+        reason = self._source.reason_to_wait(flow) or (conditions.FENCE.about(self._system) if needs_fence else None)
+        if reason is None and flow.name not in self._attempts and self._stored.lacks_results([flow.name]):
+            self._note_outcome(flow, is_known=True)  # the log has shown it by now
+        return reason
 
     # -- a flow's writes
 
