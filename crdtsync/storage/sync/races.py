@@ -66,14 +66,11 @@ class Races:
         self, bucket: Bucket, clashes: Sequence[Clash], unjoined: Sequence[Get]
     ) -> Iterator[tuple[bytes, tuple[int, int, int, bytes | None, int]]]:
         """Yield the row's key and the program's write, for each clash with a hub's write."""
-        clashing = {rowkey for rowkey, _, _ in clashes}
         for rowkey, *images in (each for each in clashes if races.is_hubs_field(bucket.peek, each[0])):
             merged = merged_row_of(rowkey)
             versions = [image for get in (bucket.peek, *unjoined) if (image := get(merged))]
             mergers = {actor for image in versions for actor, _ in row_context(image)}
             writes = list(map(row_latest, images))
-            if all(write[1] in mergers for write in writes) and merged not in clashing:  # one node merges no longer
-                mergers = {max(map(row_latest, versions), key=lambda write: write[0])[1]}
             programs = [write for write in writes if write[1] not in mergers]
             if len(programs) == 1 and self._may_note(programs[0][1]):
                 yield rowkey, programs[0]
