@@ -117,7 +117,8 @@ class Gaps:
             if not flow.outbound and gap.kind in ("restored", "failover"):
                 self._store.rows.put(state.WENT_BACK + flow.name, self._clock.time())
             if flow.name in self.verified:
-                log.warning("%s is verified at once. %s", flow.name, reason)
+                if gap.kind != "restored" or not self._is_open_for(flow, reason):
+                    log.warning("%s is verified at once. %s", flow.name, reason)
                 self._note_truncation(flow, gap)
                 self._open(
                     flow,
@@ -133,6 +134,9 @@ class Gaps:
                 flow_conflicts.open_about_gap(self._store, flow, reason)
         if self._flows and (gap.kind == "restored" or gap.is_replaced):
             StoredNumbers(self._store, self._flows[0].system).forget()
+
+    def _is_open_for(self, flow: Flow, reason: str) -> bool:
+        return (gap := open_gap(self._store, flow.name)) is not None and gap.reason == reason
 
     def note_missing_position(self) -> None:
         """Without a position no connector reports a gap, although a failed node may have read and written."""

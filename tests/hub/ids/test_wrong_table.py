@@ -56,9 +56,10 @@ def test_a_child_table_is_read_once_the_new_table_is_accepted(hub, office, till,
         until(lambda: till("SELECT item FROM orders") == [("lamp",)])
 
 
-def test_a_child_table_that_is_not_verified_is_still_read(hub, office, till, right_file):
+def test_a_two_way_child_table_without_regular_verification_waits_too(hub, office, till, right_file):
     office.order("Ada", "lamp")
-    unverified = with_archive(right_file).replace('resource = "orders"', 'resource = "orders"\nverify = false', 1)
-    with hub(unverified) as running:
-        until_all([till], Database.orders, [("Ada", "lamp")])
-        until(lambda: [each["kind"] for each in conflicts(running)] == ["changed"])
+    unverified = right_file.replace('resource = "orders"', 'resource = "orders"\nverify = false', 1)
+    with hub(with_archive(unverified)) as running:
+        until_order_is_passed_over(running)
+    with hub(unverified):
+        until_all([office, till], Database.orders, [("Ada", "lamp")])
