@@ -101,9 +101,9 @@ class ServedSite:
 
     def can_work(self, *, may_give: bool, is_span_open: bool) -> bool:
         readiness = self._audiences.readiness(self.system)
-        if self._has_written or (self._written_links and readiness != "waiting"):
+        if self._has_written or (self._written_links and readiness == "ready"):
             return True
-        if not may_give or readiness == "waiting":
+        if not may_give or self._written_links or readiness == "waiting":
             return False
         has_records = readiness == "ready" and (self.due_records or self._must_compare)
         return bool(self.due_rows or has_records or (self._span and not is_span_open))
@@ -127,8 +127,8 @@ class ServedSite:
         if self._has_written:
             self._has_written = False
             self._sort(list(self.copy.changes()))
-        if self._written_links and self._audiences.readiness(self.system) == "waiting":
-            return 0  # only a complete graph shows what they would fetch
+        if self._written_links and self._audiences.readiness(self.system) != "ready":
+            return self._take_heartbeats()  # only a complete graph shows what the links would fetch
         links = list(islice(self._written_links, LINKS_AT_ONCE))
         unfinished = Row(False, OPEN_UNMERGED + self.system)
         if len(links) < len(self._written_links):  # the office must not merge a part of a transaction
@@ -143,6 +143,14 @@ class ServedSite:
         self.due_rows |= dict.fromkeys(self.exchange.take(rows))
         self.copy.commit()
         return len(links) + len(rows)
+
+    def _take_heartbeats(self) -> int:
+        """They tell the status why the site waits."""
+        beats = [row for row in self._written_rows if row.key.startswith(state.HEARTBEATS)]
+        for row in beats:
+            del self._written_rows[row]
+        self.due_rows |= dict.fromkeys(self.exchange.take(beats))
+        return len(beats)
 
     def _take_links(self, names: list[LinkName]) -> None:
         for entity, _, key in self.links.take(names):

@@ -39,6 +39,19 @@ def test_a_row_that_refers_to_another_branchs_row_is_refused_until_it_is_correct
 
 
 @long
+def test_a_branchs_changes_wait_while_its_condition_does_not_fit_the_tables(company):
+    company.give_condition(1, "shop_id = 1")
+    assert "shop_id" in refusal(company)
+    company.tills[1].run(UNCHECKED, "INSERT INTO visit VALUES ('v', 1, 'c2')")
+    company.sell(1, "x")
+    clock.sleep(30)
+    assert "shop_id" in refusal(company) and "silent" not in refusal(company)
+    company.give_condition(1, "branch_id = 1")
+    company.has(0, "SELECT code FROM sale", [("x",)])
+    assert "visit:v" in refusal(company) and "secret-2@" not in all_rows(company, 1)
+
+
+@long
 def test_a_refused_row_waits_through_a_restart_until_its_parent_moves_to_the_branch(company):
     company.tills[1].run(UNCHECKED, "INSERT INTO visit VALUES ('v', 1, 'c2')")
     refusal(company)
