@@ -68,6 +68,25 @@ def test_the_policy_decides_and_the_conflict_is_logged(race, systems, policy, va
     assert {side["system"]: side["value"] for side in logged["sides"]} == {"store": 8, "erp": 7}
 
 
+@pytest.mark.parametrize("is_deletion", [True, False])
+def test_a_deletion_that_meets_a_later_edit_does_not_empty_the_other_fields(virtual_cluster, hub, systems, is_deletion):
+    first, _, third = cluster = virtual_cluster(3)
+    systems["erp"].put("1", n=10, name="Lamp")
+    ready(hub(file('"lww"'), node=first))
+    until(lambda: "item:1" in third)
+    cluster.partition(["node2"])
+    third.delete("item:1") if is_deletion else third.map("item:1").remove("n")
+    clock.sleep(3)
+    systems["erp"].put("1", n=10, name="Desk")
+    clock.sleep(3)
+    cluster.heal()
+    clock.sleep(30)
+    if is_deletion:
+        assert systems["erp"].get("1") is None and not any("item:1" in node for node in cluster)
+    else:
+        assert (systems["erp"].get("1", "n"), systems["erp"].get("1", "name")) == (None, "Desk")
+
+
 def test_the_later_edit_wins_although_the_hub_has_written_the_earlier_one_last(virtual_cluster, hub, systems):
     first, _, third = cluster = virtual_cluster(3)
     systems["erp"].put("1", n=10)
@@ -202,6 +221,17 @@ def test_a_write_that_breaks_a_rule_is_taken_back_and_reported(hub, systems):
 
 
 POSITIVE = file('"lww"', nodes="").replace("fields.n", 'rules.positive = "n == `null` || n > `0`"\nfields.n', 1)
+
+
+def test_an_invalid_write_leaves_an_earlier_valid_one_alone(hub, systems):
+    systems["erp"].put("1", n=10, name="Lamp")
+    running = ready(hub(POSITIVE))
+    running.stop()
+    for values in {"name": "Desk"}, {"n": -1}:
+        running.node.map("item:1").update(values)
+    store = ready(hub(POSITIVE, node=running.node)).pipeline.state
+    until(lambda: running.node.get("item:1") == {"n": 10, "name": "Desk"} and systems["erp"].get("1", "name") == "Desk")
+    assert [letter["payload"] for letter in views.dead_letters(store)] == [{"n": -1}]
 
 
 def test_a_write_may_refer_to_a_record_that_has_yet_to_arrive(hub, systems):
