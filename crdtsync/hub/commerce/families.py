@@ -50,6 +50,9 @@ class Families:
         for key, variations in self._met_deletions(work):
             parent, of_variations = work.record(entity, key), self._deletions(work, self.variations)
             of_parents = self._deletions(work, self.parents)
+            if variations and (deletion := of_parents.last_deletion(work, parent)):
+                for each in variations:
+                    of_variations.follow_deletion(each, deletion)
             if (deleter := of_parents.deleter(work, parent)) is None:
                 continue
             variations = self.members(work, parent) if variations is None else variations

@@ -294,6 +294,13 @@ def test_a_parent_goes_quietly_after_delivered_edits_equal_edits_and_sales(trial
     check_agreement(trial, [], None, [TEE, TEE_S, TEE_M])
 
 
+def test_a_parent_goes_quietly_if_the_database_deletes_it_just_after_editing_a_variation(trial):
+    edit(trial.tables, "price", 12, [TEE_S])
+    trial.tables.delete(TEE)
+    wait(SETTLING_SECONDS)
+    check_agreement(trial, [], None, [TEE, TEE_S, TEE_M])
+
+
 # -- two changes of a SKU
 
 

@@ -80,6 +80,19 @@ class ContestedDeletions:
             row = self._conflicts.open_row(record, EXISTS) or {}
             record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {PARTS: True}
 
+    def last_deletion(self, work: Work, record: Record) -> Candidate | None:
+        """Return the side of the system that has deleted a record, unless the record exists or is in question."""
+        self._load(work, record)
+        is_settled = not (record.merged.exists or record.merged.open_conflict(EXISTS))
+        return self._voided.deletion(record)[1] if is_settled else None
+
+    def follow_deletion(self, record: Record, of_whole: Candidate) -> None:
+        """Close the question about a part, if the system that has edited it has deleted the whole since."""
+        asked = self._conflicts.open_row(record, EXISTS)
+        keepers = [side for side in asked["sides"] if side["value"]] if asked and is_about_edits(asked) else []
+        if keepers and all(side["system"] == of_whole.system and side["time"] <= of_whole.time for side in keepers):
+            self._conflicts.close(record, EXISTS, "lapsed", None, reason=f"{of_whole.system} has deleted its parent.")
+
     def _load(self, work: Work, record: Record) -> None:
         for route in self._readers:
             work.link(record, route.link_prefix)
