@@ -18,9 +18,10 @@ from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.held_rows import ANSWERING, FOUND, KIND, QUESTION, ROWS, UNDECIDED
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.observer import is_observed
-from crdtsync.hub.recovery.open_gaps import COMPARED, OpenGap, compared_gap, open_gap
+from crdtsync.hub.recovery.open_gaps import COMPARED, OpenGap, compared_gap, note_gap, open_gap
 from crdtsync.hub.recovery.references import references_of
 from crdtsync.hub.recovery.relatives import Relatives
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.recovery.verdicts import Verdict
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow
@@ -30,6 +31,7 @@ from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.site_renames import REQUESTS
+from crdtsync.hub.store.logs.verifications import load_report
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -117,7 +119,15 @@ class HeldQuestion:
                     self._rows.put(held_rows.RELEASED + entity, store.clock.time())
                     self._rows.delete_all([COMPARED + flow.name for flow in config.flows_about(entity)])
                     self._rows.delete(UNDECIDED + entity)
+                    self._compare_copies_again(entity)
                     self._are_renames_due = True
+
+    def _compare_copies_again(self, entity: str) -> None:
+        """A copy may have values that a restored hub has forgotten, and an answer that keeps a record sends nothing."""
+        for flow in (each for each in self._pipeline.config.flows_about(entity) if not each.inbound):
+            report = load_report(self._store, flow.name, self._pipeline.routes[flow.name].fingerprint)
+            if flow.verify and report is not None and is_before_recovery(self._rows, report.since):
+                note_gap(self._store, flow.name, "lost", "Some of its rows were held when it was last compared.")
 
     def _is_being_compared(self, flow: Flow) -> bool:
         pipeline = self._pipeline

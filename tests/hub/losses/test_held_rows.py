@@ -204,9 +204,10 @@ def test_the_question_lapses_with_its_last_row(site, pair, held, request_):
 
 
 @pytest.mark.long
-def test_a_one_way_copy_does_not_go_back_to_the_backup(site):
+@pytest.mark.parametrize("side", ["branch", "hub"])
+def test_a_one_way_copy_does_not_go_back_to_the_backup_unless_the_answer_does(site, side):
     erp, branch, copy = (site.database(name, SCHEMA) for name in ("erp", "branch", "copy"))
-    flows = FLOWS + flow("copy", "out")
+    flows = FLOWS + flow("copy", "out", "verify_every = 0")
     execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100), ('2', 'Desk', 100)")
     site.start(flows, entities=ENTITIES)
     backup = site.cluster.backup("a")
@@ -220,7 +221,7 @@ def test_a_one_way_copy_does_not_go_back_to_the_backup(site):
     site.wait(60)
     assert rows(copy) == [("1", "New", 100), ("2", "New", 100)]
     assert len(copy.journal) <= written + 1  # the adopted row, as it is
-    site.answer("branch")
+    site.answer(side)
     site.until(lambda: rows(copy) == rows(erp) == rows(branch) and not site.status())
 
 

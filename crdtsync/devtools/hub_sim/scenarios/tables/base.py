@@ -203,8 +203,8 @@ class Tables(Scenario):
         """Choose the side whose preview has the most of the applications' last writes, and give up the others."""
         tag, now = row.values.get("tag", ""), self.world.clock.time()
         self._decisions.restores |= dict.fromkeys(row.restored, now)
-        if row.restored and self.layout.directions[row.restored[0]] == "in":
-            return row.restored[0]
+        if self.layout.directions[source := row.restored[0] if row.restored else SOURCE] == "in":
+            return source  # no other answer would reach it
         steps = steps_by_tag(self.databases)
         is_new = tag in steps and all(step.after for step in steps[tag])  # it may have a deleted row's id
         if row.restored and row.previews["hub"] is None and not is_new:  # whatever was done to it since, it was deleted
