@@ -1,7 +1,6 @@
 """An office in PostgreSQL, and invited branches in SQLite that each get their own orders and stock, and all prices.
 
-The office's node is a process of its own. The branches' nodes share this process, each with its own directory,
-certificate and line to the office.
+Each node is a process of its own, and each branch has its own directory, certificate and line to the office.
 """
 
 from __future__ import annotations
@@ -19,25 +18,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
-import crdtsync.hub
-from crdtsync.daemon.process import after_resync
-from crdtsync.daemon.sites import directory as site_files
 from crdtsync.daemon.sites.joining import join
 from crdtsync.devtools.bench.adapters.base import Adapter
-from crdtsync.devtools.bench.adapters.hubs import HubProcess, PostgresToStore, output_of
+from crdtsync.devtools.bench.adapters.hubs import HubProcess, PostgresToStore, output_of, start_node
 from crdtsync.devtools.bench.adapters.postgres_server import TABLE, Postgres
 from crdtsync.devtools.bench.results import Check
 from crdtsync.devtools.bench.timing import same
 from crdtsync.devtools.demo.line import Line
 from crdtsync.devtools.ports import LOOPBACK, free_port
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.operations import description
 from crdtsync.hub.operations.invitations import entry_for
 from crdtsync.hub.store import sites
-from crdtsync.node.node import Node
 from crdtsync.security.invitations import load_authority, new_token
 
 PRODUCTS, LINES, OPENING = 20, 3, 1000
-JOINS_AT_ONCE = 8
+JOINS_AT_ONCE = 4
 LOOK_SECONDS = 0.1  # between two looks at the databases
 WAIT_SECONDS = 300.0
 SCHEMA = f"""
@@ -64,22 +60,20 @@ class Branch:
     def __init__(self, folder: Path, number: int, token: str, line: Line) -> None:
         self.number, self.line, self._resources = number, line, ExitStack()
         self.sold: Rows = []
-        self._directory, self._url, self._token = folder / "node", f"sqlite:///{folder}/till.db", token
+        self._folder, self._token = folder, token
         folder.mkdir()
         self._till = sqlite3.connect(folder / "till.db", isolation_level=None, timeout=WAIT_SECONDS)
         self._resources.callback(self._till.close)
         self._till.execute("PRAGMA journal_mode = WAL")
 
     def join(self) -> None:
-        self._site, _ = join(self._directory, self._token, self._url, None, [])
+        join(self._folder / "node", self._token, f"sqlite:///{self._folder}/till.db", None, [])
 
-    def open_node(self) -> None:
-        config = site_files.node_settings(self._directory, self._site, []).config
-        self._node = self._resources.enter_context(Node(self._directory, config))
-
-    def start_hub(self) -> None:
-        start = partial(crdtsync.hub.run, self._node, site_files.hub_config(self._site))
-        self._resources.enter_context(after_resync(self._node, start))
+    def start(self) -> None:
+        sockets = self._resources.enter_context(TemporaryDirectory())  # a socket's path must be short
+        process = start_node(self._folder / "node", "--serve=", f"--admin=unix:{sockets}/admin")
+        self._resources.enter_context(process)
+        self._resources.callback(process.kill)
 
     def query(self, statement: str) -> Rows:
         return self._till.execute(statement).fetchall()
@@ -150,13 +144,13 @@ class Branches(Adapter):
         """Wait for their first copies. They start once all have joined, since a join reloads each running site."""
         new = [self._invite(len(self.branches) + number) for number in range(1, count + 1)]
         with ThreadPoolExecutor(JOINS_AT_ONCE) as pool:
-            for step in (Branch.join, Branch.open_node):
-                list(pool.map(step, new))
-        for branch in new:
-            branch.start_hub()
+            list(pool.map(Branch.join, new))
+        for some in chunks(new, JOINS_AT_ONCE):
+            for branch in some:
+                branch.start()
+            for branch in some:
+                self._wait_for(branch.has_first_copy)
         self.branches += new
-        for branch in new:
-            self._wait_for(branch.has_first_copy)
 
     def _invite(self, number: int) -> Branch:
         """Do what `crdtsync hub invite` does."""

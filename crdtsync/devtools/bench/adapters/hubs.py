@@ -58,24 +58,29 @@ def _caught_up(flow: dict[str, Any]) -> bool:
     return bool(backfilled and flow["lag"] == 0)
 
 
+def start_node(directory: Path, *options: str) -> subprocess.Popen[bytes]:
+    """Run `crdtsync start`, without the settings of this process's environment."""
+    command = [sys.executable, "-P", "-m", "crdtsync", "start", str(directory), "--metrics=", "--log-level=warning"]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("CRDTSYNC_")}
+    return subprocess.Popen([*command, *options], env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+
+
 class HubProcess:
     """A node with a hub. `client` is connected to it."""
 
     def __init__(self, directory: Path, hub_file: str, workers: int = 1, site: Sequence[str] = ()) -> None:
         """`site` has the options of an office, or of a branch, whose `hub_file` is empty. One is `--admin`."""
-        self.directory = node = directory / "node"
-        command = [sys.executable, "-P", "-m", "crdtsync", "start", str(node), "--metrics=", "--log-level=warning"]
+        self.directory, options = directory / "node", []
         if hub_file:
             (directory / "hub.toml").write_text(hub_file)
-            command += ["--hub", str(directory / "hub.toml"), "--workers", str(workers)]
+            options += ["--hub", str(directory / "hub.toml"), "--workers", str(workers)]
         if site:  # a port for clients would need their certificates
             address = site[site.index("--admin") + 1]
-            command += ["--serve=", *site]
+            options += ["--serve=", *site]
         else:
             address = f"{LOOPBACK}:{free_port()}"
-            command += ["--serve", address, "--listen", f"{LOOPBACK}:0", "--admin", f"{LOOPBACK}:0"]
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("CRDTSYNC_")}
-        self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+            options += ["--serve", address, "--listen", f"{LOOPBACK}:0", "--admin", f"{LOOPBACK}:0"]
+        self.process = start_node(self.directory, *options)
         try:
             wait_until(lambda: self._connect(address), "The hub does not start.", self.process, 60)
         except BaseException:
