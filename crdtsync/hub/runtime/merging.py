@@ -224,8 +224,8 @@ def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool
 # -- changed rules, and requests
 
 
-def _rules(pipeline: Pipeline, entity: str, without_link: str = "") -> str:
-    """Return a digest of what merging depends on, optionally without the flow whose links have this prefix."""
+def _rules(pipeline: Pipeline, entity: str) -> str:
+    """Return digests of what merging depends on: a word for the office, and one for each branch."""
     fields = msgspec.to_builtins(pipeline.config.entities[entity].fields, enc_hook=float)
     for field in fields.values():
         del field["start"]  # it decides how rows are read, not how their edits are merged
@@ -233,27 +233,37 @@ def _rules(pipeline: Pipeline, entity: str, without_link: str = "") -> str:
             if not field[key]:  # so that an upgrade does not merge all records again
                 del field[key]
     readers = [pipeline.routes[flow.name] for flow in pipeline.config.flows_about(entity) if flow.inbound]
-    readers = [route for route in readers if route.link_prefix != without_link]
-    return state.digest(fields, [[route.link_prefix, route.fingerprint] for route in readers])
+    branches = _branch_words(pipeline, entity)
+    of_office = [[route.link_prefix, route.fingerprint] for route in readers if route.link_prefix not in branches]
+    return " ".join([state.digest(fields, of_office), *branches.values()])
 
 
-def _has_only_gained_branch(pipeline: Pipeline, entity: str, former_rules: str) -> bool:
-    """Return whether the one change is a branch that has no links yet, and so can alter no record."""
-    for prefix in pipeline.layouts[entity].branches:
-        is_empty = next(pipeline.state.bucket.keys(prefix), None) is None
-        if is_empty and _rules(pipeline, entity, without_link=prefix) == former_rules:
-            return True
-    return False
+def _branch_words(pipeline: Pipeline, entity: str) -> dict[str, str]:
+    """Return them by the prefix of each branch's links."""
+    readers = (pipeline.routes[flow.name] for flow in pipeline.config.flows_about(entity) if flow.inbound)
+    return {
+        route.link_prefix: state.digest(route.link_prefix, route.fingerprint)[:8]
+        for route in readers
+        if route.rules.at_branch
+    }
+
+
+def _has_only_gained_branches(pipeline: Pipeline, entity: str, former_rules: str) -> bool:
+    """Return whether the only changes are branches that have no links yet, and so can alter no record."""
+    former, keys = former_rules.split(), pipeline.state.bucket.keys
+    gained = {word: prefix for prefix, word in _branch_words(pipeline, entity).items() if word not in former}
+    empty = {word for word, prefix in gained.items() if next(keys(prefix), None) is None}
+    return [word for word in _rules(pipeline, entity).split() if word not in empty] == former
 
 
 def _remerge(pipeline: Pipeline) -> Iterator[bool]:
     """Merge all records of the entities whose rules have changed.  Yields True after each slice."""
     rows = pipeline.state.rows
     for entity in pipeline.mergers:
-        rules, former_rules = _rules(pipeline, entity), rows.get(state.POLICIES + entity)
+        rules, former_rules = _rules(pipeline, entity), rows.get(state.POLICIES + entity, "")
         if rules == former_rules:
             continue
-        if not _has_only_gained_branch(pipeline, entity, former_rules):
+        if not _has_only_gained_branches(pipeline, entity, former_rules):
             for some in chunks(record_keys(pipeline.state, entity), REMERGE_SLICE):
                 _merge_all_fields(pipeline, entity, some)
                 yield True
