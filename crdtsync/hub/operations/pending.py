@@ -104,7 +104,7 @@ class Drain:
                 continue
             if flow.name in self._done or flow.name in self._given_up:
                 continue
-            ask_for_news(self._store, flow.system, self._since or 0)
+            ask_for_news(self._store, [flow.system], self._since or 0)
             tasks = beats.get(runner_of(beats, flow.system), {}).get("workers", {})
             if not (reason := self._reason(row, tasks)):
                 self._done.add(flow.name)

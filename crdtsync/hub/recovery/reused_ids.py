@@ -84,7 +84,7 @@ def require_keys_of_newcomers(store: State, table: IdColumns) -> None:
         moment = max(restarted, gap.since, gap.loaded_at) if gap and gap.may_have_gone_back else restarted
         if stream.get("read_until", 0) >= moment and not stream["failures"]:
             return
-        heartbeats.ask_for_news(store, system, moment)
+        heartbeats.ask_for_news(store, [system], moment)
     raise MustWait(LATEST_CHANGES.about(system))
 
 

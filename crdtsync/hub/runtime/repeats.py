@@ -15,7 +15,7 @@ from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
-from crdtsync.hub.stages.inbound.log_waits import has_read_until
+from crdtsync.hub.stages.inbound.log_waits import has_read_all_until
 from crdtsync.hub.stages.merge.repeats import BOTH, KIND, Repeats, Row, column_of, contested_counters
 from crdtsync.hub.stages.merge.twins import Entry, Pair, Twins
 from crdtsync.hub.store import state
@@ -29,6 +29,7 @@ STEPS_MAX = 200_000  # in memory
 AT_ONCE = 200  # pages that are read, or conflicts that are opened, in one step of the task
 LINGER = 0.25  # s for which pages gather
 ROUND_SECONDS = 60.0
+LOOK_SECONDS = 5.0  # at least, between two looks at whether a round can end
 ROUNDS = 3  # in which every database has to be read to its end before a page is removed
 
 
@@ -51,6 +52,7 @@ class RepeatFinder:
         self._twins, self._pages, self._size = Twins(), deque[_Page](), 0
         self._read: dict[str, str] = {}  # by system, the key of its last page
         self._round, self._round_began, self._has_warned = 0, self._clock.time(), False
+        self._look_at = 0.0
 
     def run(self, worker: Worker) -> Steps[None]:
         compared, news = self._store.rows.get(counter_log.COMPARED, {}), Signal()
@@ -105,9 +107,10 @@ class RepeatFinder:
         """A database that stays in reach for some rounds has received the earlier changes, and has shown its own."""
         if not self._pages:
             self._round_began, self._has_warned = self._clock.time(), False
-        elif self._clock.time() >= self._round_began + ROUND_SECONDS:
-            are_read = [has_read_until(worker.context, system, self._round_began) for system in self._systems]
-            if all(are_read) and not any(self._store.is_paused(flow.name) for flow in self._flows):
+        elif self._clock.time() >= self._round_began + ROUND_SECONDS and self._clock.monotonic() >= self._look_at:
+            self._look_at = self._clock.monotonic() + LOOK_SECONDS
+            are_read = has_read_all_until(worker.context, self._systems, self._round_began)
+            if are_read and not any(self._store.is_paused(flow.name) for flow in self._flows):
                 self._round, self._round_began, self._has_warned = self._round + 1, self._clock.time(), False
 
     def _remove_old_pages(self) -> None:

@@ -460,7 +460,7 @@ class Hub:
             "stopped": self._stopped,
             "address": self.address,
             "failover_after": self.config.hub.failover_after,
-            "systems": list(self.config.systems),
+            "systems": [self.config.site] if self.config.site else list(self.config.systems),
             "roles": [*self._held, *self._released],
             "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
             "release": __version__,

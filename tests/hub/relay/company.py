@@ -55,6 +55,7 @@ class Company:
         for number in self.numbers:  # only now, since each join makes the running sites reload
             self.tills[number] = SQLite(folder / f"{name_of(number)}.db")
             self.cluster.add_site(name_of(number))
+        for number in self.numbers:
             self.start(number)
         for number in self.numbers:
             self.has(number, "SELECT code FROM customer", [(f"c{number}",)])

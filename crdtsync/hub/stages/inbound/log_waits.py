@@ -19,11 +19,17 @@ from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 def has_read_until(context: WorkerContext, system: str, moment: float) -> bool:
     """Return whether a system's stream has brought every change from before a time.  Another node may run it."""
-    if context.progress.streams.has_reached(system, moment):
+    return has_read_all_until(context, [system], moment)
+
+
+def has_read_all_until(context: WorkerContext, systems: Iterable[str], moment: float) -> bool:
+    """The same for any number of systems, with one look at the heartbeats."""
+    if not (behind := [each for each in systems if not context.progress.streams.has_reached(each, moment)]):
         return True
-    ask_for_news(context.store, system, moment)
-    beats = (beat for _, beat in context.store.rows.items(state.HEARTBEATS))
-    return any(beat["workers"].get(f"stream/{system}", {}).get("read_until", 0) >= moment for beat in beats)
+    ask_for_news(context.store, behind, moment)
+    tasks = (task for _, beat in context.store.rows.items(state.HEARTBEATS) for task in beat["workers"].items())
+    reached = {name for name, task in tasks if task.get("read_until", 0) >= moment}
+    return all(f"stream/{system}" in reached for system in behind)
 
 
 class LogWait:

@@ -59,12 +59,12 @@ class Cancellations:
     def _is_read(self, system: str, beats: list[dict[str, Any]]) -> bool:
         beat = next((each for each in beats if system in each["roles"] and not each["stopped"]), None)
         if beat is None or beat["time"] < self._unread_at[system]:
-            ask_for_news(self._store, system, self._unread_at[system])
+            ask_for_news(self._store, [system], self._unread_at[system])
             return False
         readers = [task for kind in ("stream", "poll") if (task := beat["workers"].get(f"{kind}/{system}"))]
         if any(task["failures"] or task["state"] == "paused" for task in readers):
             self._unread_at[system] = beat["time"]
             return False
         since = max(self._unread_at[system] - HEAD_START, beat["started"])
-        ask_for_news(self._store, system, since)
+        ask_for_news(self._store, [system], since)
         return all(task.get("read_until", 0) >= since for task in readers)

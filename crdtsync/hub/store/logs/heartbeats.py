@@ -8,6 +8,7 @@ no times; see `runtime/heartbeat_writer.py`.
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from typing import Any
 
 from crdtsync.hub.spec import System
@@ -47,14 +48,14 @@ def absences(beats: Beats, here: str, now: float) -> dict[str, float]:
     return absent
 
 
-def ask_for_news(store: State, system: str, moment: float) -> None:
-    """Have a resting hub write heartbeats until they show that it has read a system up to a time.
+def ask_for_news(store: State, systems: Iterable[str], moment: float) -> None:
+    """Have resting hubs write heartbeats until they show that they have read these systems up to a time.
 
     Call it with each look, since the wish of another node may replace this one.
     """
-    if store.rows.get(NEWS_WANTED + system, 0) < moment:
-        beats = store.rows.items(state.HEARTBEATS)
-        if any(beat.get("rests") and system in beat["roles"] for _, beat in beats):
+    if unasked := {system for system in systems if store.rows.get(NEWS_WANTED + system, 0) < moment}:
+        resting = (beat for _, beat in store.rows.items(state.HEARTBEATS) if beat.get("rests"))
+        for system in (role for beat in resting for role in beat["roles"] if role in unasked):
             store.rows.put(NEWS_WANTED + system, moment)
 
 
