@@ -25,7 +25,7 @@ from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.recovery.proofs import distinct_texts, is_name, is_old_record
 from crdtsync.hub.rules.ids.pairs import Pair, Pairs
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import heartbeats
@@ -109,10 +109,15 @@ def pair_newcomers(
     inserts = list(_inserts(pairs, list(zip(page.events, translated, strict=True))))
     transactions = groupby(inserts if is_load else (), lambda insert: insert[0].transaction)
     distinct = {name: distinct_texts([row.data for _, row, _ in some]) for name, some in transactions}
+    released = 0 if is_load else store.rows.get(sites.RELEASED_ID + flow.entity, 0)
     for event, row, before in inserts:
         if event.own or event.version is None or (before and not is_load):
             continue
         link = work.link(record := work.record(flow.entity, key := str(row.data.get(pairs.column))), prefix)
+        id, since = int(event.data[pairs.column]), int(event.version)
+        if 0 < id <= released and key == pairs.spelling.key(id) and not link.known:  # the site has given its record up
+            rows.append(_Row(id, since, key, row.data, []))
+            continue
         columns = {name: column_of(path_of(config, flow, name) or "@") for name in fields_of(link.known | link.pending)}
         logged = {name: before[column] for name, column in columns.items() if column in before}
         is_lost = record.merged.exists and has_lost_row(link)
@@ -124,7 +129,6 @@ def pair_newcomers(
         else:
             differs = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if differs or is_load:
-            id, since = int(event.data[pairs.column]), int(event.version)
             rows.append(_Row(id, since, key, row.data, states, distinct.get(event.transaction, ())))
     return _pair(pairs, _unproven(config, store, flow, rows, unique, is_load=True) if is_load else rows)
 

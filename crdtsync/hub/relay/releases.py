@@ -13,6 +13,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.relay.links import link_of
+from crdtsync.hub.rules.ids.keys import Spelling
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.kept import erasure
@@ -57,9 +58,16 @@ class Releases:
                 entity, _, key = name.partition("/")
                 with self._pipeline.atomic_lock:
                     if is_gone := self._is_gone(entity, key):
+                        self._note_id(entity, key)
                         rows.put(sites.RELEASED + name, id)
                 is_waiting |= not is_gone
         return is_waiting
+
+    def _note_id(self, entity: str, key: str) -> None:
+        """A restored database can give that id to another row, which must not get the same key."""
+        id = Spelling(self._system, is_plain=False).id_in(key)
+        if id is not None and id > self._store.rows.get(sites.RELEASED_ID + entity, 0):
+            self._store.rows.put(sites.RELEASED_ID + entity, id)
 
     def _is_gone(self, entity: str, key: str) -> bool:
         """A notice that is not taken yet may move a link to this key."""

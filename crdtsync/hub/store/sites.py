@@ -27,6 +27,7 @@ RELAYING = ROOT + "relaying"  # the office's release has a relay, so a site need
 # Only in a site's bucket.
 LEAVING = ROOT + "leaving/"  # + entity/key: a `Leaving`
 RELEASED = ROOT + "released/"  # + entity/key: the id of the `Leaving` whose row is gone from the site's database
+RELEASED_ID = ROOT + "released-id/"  # + entity: the highest local id from which the site has made such a record's key
 
 DatabaseType = Literal["", "postgres", "mysql", "sqlite"]
 

@@ -83,3 +83,25 @@ def test_what_the_branch_does_to_that_row_reaches_no_other_database(restored, st
     await_health(restored)
     assert restored.erp.rows("SELECT email, points FROM customer WHERE code = 'c1'") == [("private", 102)]
     assert restored.erp.rows(SALES) == [("x",)] and restored.tills[1].rows(CUSTOMERS) == []
+
+
+def test_a_new_row_does_not_get_the_key_of_one_that_the_branch_entered_after_its_backup_and_gave_away(
+    company, tmp_path
+):
+    company = company(statements=["CREATE TABLE visit (id INTEGER PRIMARY KEY, branch_id INTEGER, note TEXT)"])
+    visits, till = "SELECT branch_id, note FROM visit ORDER BY note", company.tills[1]
+    company.has(1, visits, [])
+    clock.sleep(3)
+    copy(till.path, tmp_path / "backup.db")
+    till.run("INSERT INTO visit (branch_id, note) VALUES (1, 'given away')")
+    company.has(0, visits, [(1, "given away")])
+    company.erp.run("UPDATE visit SET branch_id = 2")
+    until(lambda: "given away" not in all_rows(company, 1), 30, every=1)
+    company.hubs[1].stop()
+    copy(tmp_path / "backup.db", till.path)
+    company.start(1)
+    clock.sleep(20)
+
+    till.run("INSERT INTO visit (branch_id, note) VALUES (1, 'new')")
+    company.has(0, visits, [(2, "given away"), (1, "new")])
+    assert till.rows(visits) == [(1, "new")] and not views.questions(company.store)
