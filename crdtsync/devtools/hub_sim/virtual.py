@@ -43,13 +43,17 @@ class VirtualClock(Clock):
         self._time.sleep(seconds)
 
 
+def _always(task: Task) -> bool:
+    return True
+
+
 class VirtualTime:
     """A `Scheduler`.  Only one thread may use it, but any may call `wake`."""
 
     def __init__(self, seed: int = 0) -> None:
         self.now = 1000.0  # as `time.monotonic` would be, some time after a boot
         self.steps = 0
-        self.may_step: Callable[[Task], bool] = lambda task: True  # False holds a task back, as in a freeze
+        self.may_step: Callable[[Task], bool] = _always  # False holds a task back, as in a freeze
         self.running: list[Task] = []  # those that are within a step, the outermost first
         self._random = random.Random(seed)
         self._due: dict[Task, float] = {}
@@ -153,10 +157,10 @@ class VirtualTime:
         A connector may call it too.  The other lanes then work while its call is under way, as their threads would.
         """
         self._take_timers()
-        if not (due := sorted(self._ready, key=self._numbers.__getitem__)):
-            return False
-        busy = {(task.clock, task.lane) for task in self.running}
-        due = [task for task in due if (task.clock, task.lane) not in busy and (task.has_ended or self.may_step(task))]
+        due = sorted(self._ready, key=self._numbers.__getitem__)
+        if self.running or self.may_step is not _always:
+            busy = {(task.clock, task.lane) for task in self.running}
+            due = [e for e in due if (e.clock, e.lane) not in busy and (e.has_ended or self.may_step(e))]
         if not due:
             return False
         task = self._random.choice(due)

@@ -18,6 +18,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.shop_catalogue import is_catalogue
 from crdtsync.hub.connectors.sql import level_columns
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.rules.extension import Reader, Traits
@@ -67,7 +68,17 @@ def _further_shape(config: HubConfig, flow: Flow) -> list[object]:
     ]
 
 
-def traits_of(config: HubConfig, flow: Flow) -> Traits:
+def traits_of(config: HubConfig, flows: Sequence[Flow]) -> dict[str, Traits]:
+    """By flow name.  What holds for a whole entity is found once, since one can have hundreds of flows."""
+    traits = {}
+    for entity, some in grouped(flows, lambda flow: flow.entity).items():
+        reads_actions = shops.reads_actions(config, entity)
+        with_stock_table = frozenset(each.system for each in config.flows_about(entity) if level_columns(each))
+        traits |= {flow.name: _traits(config, flow, with_stock_table, reads_actions=reads_actions) for flow in some}
+    return traits
+
+
+def _traits(config: HubConfig, flow: Flow, with_stock_table: frozenset[str], *, reads_actions: bool) -> Traits:
     has_shop_ids = shops.has_shop_ids(config, flow)
     return Traits(
         shape=_further_shape(config, flow),
@@ -78,12 +89,10 @@ def traits_of(config: HubConfig, flow: Flow) -> Traits:
         # An order may have another address than its account, and would be taken for somebody else's.
         is_read_first=flow.inbound and flow.resource == "customers" and has_shop_ids,
         # Only the log tells a new shipment, receipt or record of a saga from an old one.
-        scans_after_log=shops.reads_actions(config, flow)
-        or bool(flow.movements and flow.movements.receipts)
-        or flow.starts_sagas,
+        scans_after_log=reads_actions or bool(flow.movements and flow.movements.receipts) or flow.starts_sagas,
         overwrites_levels=connector_class(config.systems[flow.system].type).overwrites_levels,
         contradictions=dict.fromkeys(status_fields(config, flow), SHIPPED_AND_CANCELLED),
-        with_stock_table=frozenset(each.system for each in config.flows_about(flow.entity) if level_columns(each)),
+        with_stock_table=with_stock_table,
     )
 
 

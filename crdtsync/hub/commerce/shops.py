@@ -111,9 +111,9 @@ def reads_buyers(flow: Flow) -> bool:
     return flow.each in (BUYER, [BUYER])
 
 
-def reads_actions(config: HubConfig, flow: Flow) -> bool:
-    """Whether it reads shipments, cancellations or notes that are records of their own, and not a state of an order."""
-    actions = (each for each in config.flows_about(flow.entity) if is_action(config, each))
+def reads_actions(config: HubConfig, entity: str) -> bool:
+    """Whether its records are shipments, cancellations or notes of their own, and not a state of an order."""
+    actions = (each for each in config.flows_about(entity) if is_action(config, each))
     return any(not numbering_flows(config, action.system, action.entity) for action in actions)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, cast
 
@@ -48,7 +48,7 @@ class FileExtension:
     flow_defaults: Callable[[HubConfig, Mapping[str, Any]], dict[str, Any]]  # for a `[[flows]]` table
     complete: Callable[[HubConfig], None]  # once all flows are read
     problems: Callable[[HubConfig], Findings]  # of a file that has no others
-    traits: Callable[[HubConfig, Flow], Traits]
+    traits: Callable[[HubConfig, Sequence[Flow]], dict[str, Traits]]  # by flow name
     mapper: Callable[[HubConfig, Flow, Mapping[str, Fields], State | None], Mapper]  # the `Fields` are by entity
 
 

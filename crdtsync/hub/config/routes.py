@@ -62,14 +62,16 @@ class Route:
         return self.flow.deliver == "state" or (self.keeps_versions and not self.flow.when)
 
 
-def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State | None = None) -> dict[str, Route]:
-    """By flow name, in the order of the file.  Large values need the `store`."""
+def compile_routes(
+    config: HubConfig, cipher: Cipher | None, store: state.State | None = None, *, system: str = ""
+) -> dict[str, Route]:
+    """By flow name, in the order of the file.  Large values need the `store`.  A `system` limits it to that one's."""
+    flows = config.flows_of(system) if system else config.flows
     fields = {name: Fields(entity, cipher, store) for name, entity in config.entities.items()}
-    readers = {(flow.entity, flow.link): flow for flow in config.flows if flow.inbound and not flow.movements}
+    readers = {(flow.entity, flow.link): flow for flow in flows if flow.inbound and not flow.movements}
     routes, extension, lineage = {}, file_extension_of(config), Lineage(config.entities, config.flows)
-    traits = {flow.name: extension.traits(config, flow) for flow in config.flows}
-    branches = branch_systems(config)
-    for flow in config.flows:
+    traits, branches = extension.traits(config, flows), branch_systems(config)
+    for flow in flows:
         connector = connector_class(config.systems[flow.system].type)
         two_way = config.two_way(flow) and not flow.movements
         reader = readers[flow.entity, flow.link] if two_way else flow

@@ -44,7 +44,7 @@ def _flows_of(config: HubConfig, entity: str, *, has_own_ids: bool) -> list[Flow
 
 def _has_own_ids(config: HubConfig, flow: Flow) -> bool:
     connector = connector_class(config.systems[flow.system].type)
-    return extension_of(config).traits(config, flow).has_own_ids or connector.has_own_ids(flow)
+    return extension_of(config).traits(config, [flow])[flow.name].has_own_ids or connector.has_own_ids(flow)
 
 
 def _has_records(store: State, entity: str) -> bool:

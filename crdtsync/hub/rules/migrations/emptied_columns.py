@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
-from functools import cached_property, partial
+from functools import partial
 from itertools import islice, starmap
 from typing import Any, NamedTuple
 
@@ -83,11 +83,13 @@ class EmptiedColumns:
         """`asked` are the doubts of the last look.  Without a `catalogue`, the schema is as it was then."""
         self._catalogue, self._in_partition = catalogue, in_partition
         self._config, self._store, self._asked, self._answers = config, store, asked, answers
+        self._routes: dict[str, Route] = {}
 
-    @cached_property
-    def _routes(self) -> dict[str, Route]:
+    def _route(self, flow: Flow) -> Route:
         """The pipeline lacks those of partitioned entities."""
-        return compile_routes(self._config, Cipher.of(self._config), self._store)
+        if flow.name not in self._routes:
+            self._routes |= compile_routes(self._config, Cipher.of(self._config), self._store, system=flow.system)
+        return self._routes[flow.name]
 
     def judge(self, flow: Flow, old: TableModel, new: TableModel | None, changes: Collection[Change]) -> Verdict:
         """Call it for a flow that reads a copy, or a table without copies."""
@@ -132,7 +134,7 @@ class EmptiedColumns:
         with closing(connect(self._config, flow.system, self._store)) as connector:
 
             def is_lost(valued: ValuedRow) -> bool:
-                named = self._routes[flow.name].mapper.key_data(valued.key)
+                named = self._route(flow).mapper.key_data(valued.key)
                 row = connector.with_local_ids(flow, named) if isinstance(connector, Translator) else named
                 return row is not None and blank.is_in_unchanged_row(row, valued.version)
 
@@ -142,7 +144,7 @@ class EmptiedColumns:
         """Yield the rows that had their record's value in a column, and not its default."""
         if (column := new.table.column(name)) is None:
             return
-        naming, route = naming_of(flow, self._config.namings), self._routes[flow.name]
+        naming, route = naming_of(flow, self._config.namings), self._route(flow)
         for field in sql.fields_from(flow, [name]):
             # An older link may have a value of the column's predecessor.
             alteration = naming.altered.get(field) if naming else None
