@@ -149,7 +149,8 @@ class Incidents:
         """The file lacks an entity that the hub has added.  The names of its flows end with its table."""
         trial = self._trial
         if (written := commands.read_file(trial)["entities"].get(entity)) is not None:
-            return trial.schema[written.get("resource", entity)]
+            name = written.get("resource", entity)
+            return trial.schema.get(name) or next(each for each in trial.schema.values() if name in each.former_names)
         flow = next(each for each in trial.hub.strict_status()[1]["flows"] if each["entity"] == entity)
         return {re.sub(r"\W", "_", each.name): each for each in trial.schema.values()}[flow["name"].split(".", 2)[-1]]
 
