@@ -67,7 +67,7 @@ class HeldRows:
 
     def _side_for(self, entity, tags, records, found):
         def rows_in(site):
-            return [row for tag in sorted(tags) for row in self._rows(site, entity, tag, found)]
+            return [row for tag in sorted(tags) for row in self.rows_of(site, entity, tag, found)]
 
         trial = self._trial
         truth = rows_in(trial.oracle)
@@ -95,7 +95,7 @@ class HeldRows:
             return "hub"  # a restore has taken the row from the only site that had it
         return side
 
-    def _rows(self, site, entity, tag, found):
+    def rows_of(self, site, entity, tag, found):
         """Return a site's rows with that tag, in a form that is the same for all databases."""
         if entity in (divided := self._trial.subsets).tables:
             columns = {name: divided.values_of(site, entity, tag, name) for name in subsets.TABLES[entity].split()}
@@ -110,7 +110,7 @@ class HeldRows:
         trial, inexact, self.inexact = self._trial, self.inexact, []
         found = {site: rows.read(site, trial.schema) for site in (trial.oracle, trial.source)}
         for entity, tag in inexact:
-            truth, own = (self._rows(site, entity, tag, found) for site in found)
+            truth, own = (self.rows_of(site, entity, tag, found) for site in found)
             for right, mine in zip(truth[:1], own, strict=False):
                 if wrong := {name: value for name, value in right.items() if value != mine[name]}:
                     for site in found:

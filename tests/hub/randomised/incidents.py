@@ -192,6 +192,8 @@ class Incidents:
         if entity in subsets.tables:
             return subsets.values_of(site, entity, self._record(f"{entity}:{part['key']}")["tag"], name)
         table, tag = self._locate(part)
+        if not (part["field"] or table.key):  # such a record stands for all values of its row
+            return self._held.rows_of(site, entity, tag, {site: found})
         return rows.values_of(found, table, tag, table.columns[name])
 
     def end(self):
@@ -224,6 +226,8 @@ class Incidents:
         table = self._table(entity)
         if "tag" in table.key:
             return table, split_key(key, len(table.key))[table.key.index("tag")]
+        if not table.key and (shown := re.search(r"\btag=(\w+)", key)):  # a deleted record has no values
+            return table, shown[1]
         return table, self._record(f"{entity}:{key}")["tag"]
 
     def _sites(self):
