@@ -291,6 +291,16 @@ class Comparison:
             }
             yield self._in_place([key for key, link in due.items() if link.claims_row and link.synced < self.started])
 
+    def absent_without_record(self) -> Iterator[list[str]]:
+        """After `listed`: yield the keys of a branch's rows that are gone, and of which it has only the links."""
+        prefix = self.side.route.link_prefix
+        linked = self._store.bucket.keys(prefix) if self.side.route.rules.at_branch else ()
+        for keys in chunks((key.removeprefix(prefix) for key in linked), KEYS_AT_ONCE):
+            unlisted = self.unlisted(keys)
+            states = zip(unlisted, self.side.states(self._store, unlisted), strict=True)
+            bare = {key: link for key, (merged, link) in states if not merged.version}
+            yield self._in_place([key for key, link in bare.items() if link.claims_row and link.synced < self.started])
+
     def repeated_keys(self) -> Counter[str]:
         """After `listed`: by key, how many further rows the system has with it."""
         self._see_skipped()

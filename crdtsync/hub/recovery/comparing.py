@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cached_property
+from itertools import chain
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.spelling import key_text
@@ -67,7 +68,7 @@ class Comparing(Pass):
             doubtful = [each for each in mismatches if each.link.exists or not self._has_unsent_parent(each)]
             missing |= {each.key: Vanished(each.link.version, each.link.ref) for each in doubtful}
             yield from self._rest(asked_system=False)
-        for keys in self._comparison.absent_before_deletion():
+        for keys in chain(self._comparison.absent_before_deletion(), self._comparison.absent_without_record()):
             links = (link for _, link in self._side.states(store, keys))
             missing |= {key: Vanished(link.version, link.ref) for key, link in zip(keys, links, strict=True)}
             yield from self._rest(asked_system=False)

@@ -81,3 +81,19 @@ def test_the_question_about_a_restored_branch_previews_the_rows_that_had_left_it
     branch.run("UPDATE sale SET size = size + 1")
     assert rows_of(trial, "SELECT size FROM sale")[0] == [(2,), (6 if shop == 1 else 5,)]
     assert not trial.hub.conflicts()
+
+
+def test_a_branchs_deletion_of_a_row_that_the_restored_office_has_forgotten_is_asked_about(start):
+    trial = start(SALES, "INSERT INTO sale VALUES ('old', 1, 1)", has_nodes=True, has_outages=True)
+    office, branch = trial.sites
+    trial.hub.back_up()
+    trial.start_hub()
+    office.run("INSERT INTO sale VALUES ('new', 1, 2)")
+    assert rows_of(trial, "SELECT tag FROM sale") == [[("new",), ("old",)]] * 2
+    trial.hub.restore()
+    branch.run("DELETE FROM sale WHERE tag = 'new'")
+    trial.start_hub()
+    clock.sleep(SETTLING_SECONDS)
+    (question,) = trial.hub.conflicts()
+    assert trial.hub.command("conflicts", "resolve", question["id"], "--side=copy", "--reason", "test").code == 0
+    assert rows_of(trial, "SELECT tag FROM sale") == [[("old",)]] * 2
