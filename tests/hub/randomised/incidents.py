@@ -114,14 +114,15 @@ class Incidents:
         Such a row is deleted together with the others of its tag, which verification writes again.
         """
         trial = self._trial
-        truth, order = rows.read(trial.oracle, trial.schema), list(trial.schema)
-        for notice in sorted(notices, key=lambda each: -order.index(self._table(each["entity"]).name)):
-            site, table = self._sites()[notice["flow"].partition(".")[0]], self._table(notice["entity"])
+        truth, order = rows.read(trial.oracle, trial.schema), [*trial.subsets.tables, *trial.schema]
+        for notice in sorted(notices, key=lambda each: -order.index(self._name_of(each["entity"]))):
+            site, name = self._sites()[notice["flow"].partition(".")[0]], self._name_of(notice["entity"])
             assert site not in trial.writers
-            surplus = rows.surplus_tags(table, truth, rows.read(site, trial.schema))
+            if name in trial.subsets.tables:
+                surplus = trial.subsets.delete_surplus(site, name)
+            elif surplus := rows.surplus_tags(trial.schema[name], truth, rows.read(site, trial.schema)):
+                site.run(Delete(trial.schema[name], surplus).sql(site))
             trial.journal.note(site.name, f"-- {notice['reason']} The operator deletes {surplus}.")
-            if surplus:
-                site.run(Delete(table, surplus).sql(site))
             assert trial.hub.command("conflicts", "resolve", notice["id"], "--side=hub", "--reason", "test").code == 0
         clock.sleep(COMMIT_SLACK + 1)  # or verification takes a missing row for a delivery that is under way
         trial.hub.command("verify")
@@ -144,6 +145,9 @@ class Incidents:
         for each in questions:
             self._trial.journal.note("", f"-- {each['reason']} The operator allows that.")
             self._trial.hub.command("conflicts", "resolve", each["id"], "--side=hub", "--reason", "test")
+
+    def _name_of(self, entity):
+        return entity if entity in self._trial.subsets.tables else self._table(entity).name
 
     def _table(self, entity):
         """The file lacks an entity that the hub has added.  The names of its flows end with its table."""

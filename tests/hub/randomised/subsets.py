@@ -235,6 +235,14 @@ class Subsets:
             if (found := _read(site, f"SELECT {rows}")) != expected:
                 yield f"{table} lacks {sorted(expected - found)}, and should not have {sorted(found - expected)}"
 
+    def delete_surplus(self, site, table):
+        """Delete the rows whose tags the oracle does not select for the site.  Returns those tags."""
+        rows = QUERIES[table][0].format(shop=self.column)
+        due = {tag for tag, *_ in _read(self._trial.oracle, f"SELECT {rows} WHERE {self._selection(site, table)}")}
+        for tag in (surplus := sorted(set(self._tags(site, table)) - due)):
+            site.run(f"DELETE FROM {table} WHERE tag = '{tag}'")
+        return surplus
+
     def _selection(self, site, table):
         if site not in self._conditions:
             return "1 = 1"
