@@ -36,18 +36,13 @@ def store_additions(store: State, system: str, additions: Sequence[Addition]) ->
     store.rows.put(ADDITIONS + system, msgspec.to_builtins(additions))
 
 
-def revision(config: HubConfig, store: State) -> list[bytes | None]:
+def revision(config: HubConfig, store: State) -> list[object]:
     """Changes when the additions, the names, the sites or the answers about counters do."""
     databases = [name for name, system in config.systems.items() if system.type in TRACKED]
     prefixes = (sites.FILE,) if config.site else (sites.SITES, sites.OFFICE) if config.sites else (sites.SITES,)
     kept = [each.entity.encode() for each in own_notices(store) if each.additions is not None]
-    return (
-        kept
-        + [item.value for prefix in prefixes for item in store.bucket.items(prefix)]
-        + store.rows.packed(
-            "", [ANSWERS, *(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
-        )
-    )
+    names = [ANSWERS, *(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
+    return [kept, *map(store.rows.remembered, prefixes), store.rows.packed("", names)]
 
 
 class KnownTables:

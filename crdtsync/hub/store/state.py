@@ -177,6 +177,7 @@ class Rows:
     def __init__(self, bucket: Bucket, clock: Clock = SYSTEM_CLOCK) -> None:
         self.bucket, self.clock = bucket, clock
         self._decoded: dict[str, dict[bytes, Any]] = {}  # by prefix, the last values of `remembered` by their bytes
+        self._listed: dict[str, tuple[object, dict[str, Any]]] = {}  # by prefix, the bucket's clock and its last result
 
     def get(self, key: str, default: Any = None) -> Any:
         packed = self.bucket.lwwregister(key).value
@@ -231,11 +232,14 @@ class Rows:
             yield item.key[len(prefix) :], unpack_row(item.value)
 
     def remembered(self, prefix: str) -> dict[str, Any]:
-        """Like `items`, but decodes only the rows that have changed since the last call.  Do not alter the values."""
-        rows, before = list(self.bucket.items(prefix)), self._decoded.get(prefix, {})
-        values = {row.value: before[row.value] if row.value in before else unpack_row(row.value) for row in rows}
-        self._decoded[prefix] = values
-        return {row.key[len(prefix) :]: values[row.value] for row in rows}
+        """Like `items`, but cheap as far as nothing has changed since the last call.  Do not alter the values."""
+        clock = self.bucket.clock()
+        if (listed := self._listed.get(prefix)) is None or listed[0] != clock:
+            rows, before = list(self.bucket.items(prefix)), self._decoded.get(prefix, {})
+            values = {row.value: before[row.value] if row.value in before else unpack_row(row.value) for row in rows}
+            self._decoded[prefix] = values
+            listed = self._listed[prefix] = clock, {row.key[len(prefix) :]: values[row.value] for row in rows}
+        return dict(listed[1])
 
 
 class State:
