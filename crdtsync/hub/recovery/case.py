@@ -23,6 +23,8 @@ from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.held_rows import Row, open_finding
 from crdtsync.hub.recovery.proofs import key_fields
 from crdtsync.hub.recovery.rule import Change, Side
+from crdtsync.hub.rules.storage_classes import has_other_class
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import cascades
 from crdtsync.hub.store import state
@@ -54,6 +56,7 @@ class Case:
         self._writers = {route.flow.link: route for route in routes if route.flow.outbound and route.two_way}
         self.editors = self._merger.editors(work, record)
         self.links = {route.flow.link: record.links[route.link_prefix] for route in self.readers}
+        self._flows = {route.flow.link: route.flow for route in self.readers}
         self.found = {
             name: found for name, link in self.links.items() if (found := open_finding(record.merged, name, link))
         }
@@ -101,7 +104,7 @@ class Case:
         def is_new(name: str) -> bool:
             if (values := earlier.of(self._record.key, name)) is None:
                 return False
-            values = [self._form(self.links[link], name, each) for each in values]
+            values = [self._form(self._flows[link], name, each) for each in values]
             is_known = bool(values) or merged.time_of(name) <= max(merged.time_of(EXISTS), INITIAL)
             return is_known and not any(equal(side.row[name], each) for each in values)
 
@@ -146,8 +149,8 @@ class Case:
         for name, value in self._without_levels(fields_of(link.known | link.pending)).items() if link.exists else ():
             is_written = writer is not None and writer.mapper.sends(name) and not merged.open_conflict(name)
             if (is_written or name in changed) and counts(policies.get(name), value):
-                row[name] = self._form(link, name, moved(value, amounts[name], 0) if name in amounts else value)
-        base = {name: value if name == EXISTS else self._form(link, name, value) for name, value in base.items()}
+                row[name] = self._form(route.flow, name, moved(value, amounts[name], 0) if name in amounts else value)
+        base = {name: value if name == EXISTS else self._form(route.flow, name, value) for name, value in base.items()}
         is_outside = has_subset and not (self.conflict and route.flow.system in self.conflict["within"])
         has_left = bool(merged.version) and not merged.exists  # the row may be from before its deletion or its new key
         has_gone_back = has_left or bool(found and found.has_gone_back)
@@ -165,13 +168,15 @@ class Case:
             return members.is_divided(flow.entity)
         return flow.restriction is not None
 
-    def _form(self, link: Link, name: str, value: Any) -> Any:
+    def _form(self, flow: Flow, name: str, value: Any) -> Any:
         """Return one form for equal values.  A database may have a time as text, or have rounded what it was given."""
-        written, forms = link.written.get(name), self._forms.setdefault(name, [])
+        written, forms = self.links[flow.link].written.get(name), self._forms.setdefault(name, [])
         if written is not None and written.time > NEVER and name not in self.counters and equal(written.stored, value):
             value = written.value
         for form in forms:
             if self._has_json_null and (form is None) != (value is None):
+                continue
+            if has_other_class(self._work, flow, name, value, form):
                 continue
             in_clear = (self._merger.fields.unseal({name: each})[name] for each in (value, form))
             with suppress(ValueError):  # the pieces of an earlier large value may be gone
@@ -198,8 +203,7 @@ class Case:
         found, link = self.found.get(name), self.links.get(name)
         if link is None or found is None or not self._knows_bases:
             return {}
-        flow = next(route.flow for route in self.readers if route.flow.link == name)
-        references = {field for field, _ in cascades.references(self._work, flow)}
+        references = {field for field, _ in cascades.references(self._work, self._flows[name])}
         edits = self.new_edits.get(name, {}) if references & found.base.keys() else {}
         marks = ((field, link.marks.get(field)) for field in references & edits.keys())
         followed = (field for field, mark in marks if mark and (mark.followed or mark.basis is Basis.ECHOED))

@@ -101,3 +101,19 @@ def test_a_plan_foresees_the_question_about_such_a_row(tmp_path):
     planned = call("hub", "plan", str(tmp_path / "hub.toml"), "--first-start")
     assert planned.code == 3, planned.err
     assert "0 rows to create, 1 to change, 0 to delete" in planned.out
+
+
+def test_a_restored_hub_asks_about_a_value_that_has_changed_only_its_class(start):
+    trial = start("CREATE TABLE item (id int PRIMARY KEY, untyped)", "INSERT INTO item VALUES (1, X'37')")
+    trial.hub.back_up()
+    trial.start_hub()
+    trial.source.run("INSERT INTO item VALUES (2, 'later')")
+    clock.sleep(5)
+    trial.hub.restore()
+    trial.sites[1].run("UPDATE item SET untyped = '7' WHERE id = 1")
+    trial.start_hub()
+    query = "SELECT quote(untyped) FROM item WHERE id = 1"
+    assert rows_of(trial, query) == [[("X'37'",)], [("'7'",)]]
+    (question,) = trial.hub.conflicts()
+    trial.hub.resolve(question, "copy")
+    assert rows_of(trial, query) == [[("'7'",)]] * 2
