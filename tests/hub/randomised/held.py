@@ -11,6 +11,7 @@ from crdtsync.devtools.hub_sim.held import answers, held_rows
 from crdtsync.hub.kit.spelling import split_key
 from crdtsync.hub.store.state import State
 from tests.hub.randomised import commands, rows, subsets
+from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.statements import Id, Update
 
 
@@ -121,6 +122,9 @@ class HeldRows:
         if entity in self._trial.subsets.tables:
             return self._trial.subsets.correction(entity, tag, values)
         table = self._table_of(entity)
+        if documents := [name for name in values if table.columns[name].type.declared(SQLITE) == "JSON"]:
+            spelled = self._trial.oracle.read(table, documents, [tag])[0]  # `values` have sorted their members
+            values = values | {name: spelled[name] for name in documents}
         columns = ((table.columns[name], value) for name, value in values.items() if not table.columns[name].formula)
         spelled = {each.name: Id(each.ids_of, value) if each.ids_of and value else value for each, value in columns}
         return Update(table, [tag], spelled).sql(site)
