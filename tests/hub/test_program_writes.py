@@ -223,17 +223,6 @@ def test_a_write_that_breaks_a_rule_is_taken_back_and_reported(hub, systems):
 POSITIVE = file('"lww"', nodes="").replace("fields.n", 'rules.positive = "n == `null` || n > `0`"\nfields.n', 1)
 
 
-def test_an_invalid_write_leaves_an_earlier_valid_one_alone(hub, systems):
-    systems["erp"].put("1", n=10, name="Lamp")
-    running = ready(hub(POSITIVE))
-    running.stop()
-    for values in {"name": "Desk"}, {"n": -1}:
-        running.node.map("item:1").update(values)
-    store = ready(hub(POSITIVE, node=running.node)).pipeline.state
-    until(lambda: running.node.get("item:1") == {"n": 10, "name": "Desk"} and systems["erp"].get("1", "name") == "Desk")
-    assert [letter["payload"] for letter in views.dead_letters(store)] == [{"n": -1}]
-
-
 def test_a_write_may_refer_to_a_record_that_has_yet_to_arrive(hub, systems):
     node = ready(hub(file('{ references = "item" }', nodes=""))).node
     node.map("item:1").update({"n": "2", "name": "Lamp"})

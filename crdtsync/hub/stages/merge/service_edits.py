@@ -64,8 +64,8 @@ class ServiceEdits:
     def note(self, record: Record, editors: list[Editor], stored: dict[str, Any]) -> None:
         """Turn the differences between a record and its `stored` map into edits of the store."""
         merged, when = record.merged, record.cause.stored_at or record.clock.time()
-        races = races_of(self._conflicts.store, record.name) if merged.exists else ()
-        races = sorted((each for each in races if each.time > merged.deleted_at), key=attrgetter("time"))
+        noted = races_of(self._conflicts.store, record.name) if merged.exists else ()
+        races = sorted((each for each in noted if each.time > merged.deleted_at), key=attrgetter("time"))
         if self._is_rest_of_deleted_map(merged, stored, races):
             stored, races = {name: stored[name] for name in stored.keys() & self._fields.ledgers}, []
         raced = self._take_races(record, races)
@@ -148,23 +148,15 @@ class ServiceEdits:
                 accepted[name] = self._fields.stored_form(record.key, name, value, record.merged.values)
             except (Invalid, ValueError) as error:
                 self._refuse(record, [name], error)
-        if not (accepted and self._validator.needed) or (violation := self._violation(record, accepted)) is None:
-            return accepted
-        valid: dict[str, Any] = {}  # they may come from earlier writes than the invalid one
-        for name in sorted(accepted) if record.merged.exists else ():
-            valid |= {} if self._violation(record, valid | {name: accepted[name]}) else {name: accepted[name]}
-        refused = {name: value for name, value in accepted.items() if name not in valid}
-        self._refuse(record, list(refused), violation, refused)
-        return valid
-
-    def _violation(self, record: Record, values: dict[str, Any]) -> Exception | None:
-        """A record that the values refer to may be on its way, and a write to the store cannot wait for that."""
-        try:
-            whole, sent = self._fields.unseal(record.merged.values | values), self._fields.unseal(values)
-            self._validator.check(as_none(whole), sent, lambda _: True)
-        except (Invalid, ValueError) as error:
-            return error
-        return None
+        if accepted and self._validator.needed:
+            try:
+                whole, sent = self._fields.unseal(record.merged.values | accepted), self._fields.unseal(accepted)
+                # A record that it refers to may be on its way, and a write to the store cannot wait for that.
+                self._validator.check(as_none(whole), sent, lambda _: True)
+            except (Invalid, ValueError) as error:
+                self._refuse(record, list(accepted), error, accepted)
+                return {}
+        return accepted
 
     def _refuse(self, record: Record, names: list[str], error: Exception, kept: dict[str, Any] | None = None) -> None:
         """The report has the `kept` values, since no other system has them.  Personal ones have to be sealed."""
