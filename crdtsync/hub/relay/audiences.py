@@ -86,7 +86,7 @@ class Audiences:
         self._groups: dict[str, _Group] = {}  # by a digest of their shape
         self._group_of: dict[str, _Group] = {}  # by system
         self._unshaped: Sites = set()  # they have a condition, and no group
-        self._unusable: Sites = set()  # those of them whose condition does not fit the tables
+        self.obstacles: dict[str, str] = {}  # for those of them whose condition does not fit the tables, the reason
         self._with_all: dict[str, Sites] = {}  # by entity, the sites that get all its records
         self._entities: dict[str, set[str]] = {}  # by system
         self._filling: Filling | None = None
@@ -126,7 +126,7 @@ class Audiences:
         names = {flow.system for flow in sources.values()}
         lacks_names = any(stored_namings(self._store, name) != namings.get(name, []) for name in names)
         if lacks_names or tables.keys() < sources.keys():  # a renamed column would seem to be dropped
-            self._unusable &= set(systems)
+            self.obstacles = {system: self.obstacles[system] for system in self.obstacles.keys() & systems}
             earlier = ((system, self._group_of[system]) for system in systems if system in self._group_of)
             return {
                 system: Shape(group.rules[system], group.shape.joins)
@@ -134,7 +134,7 @@ class Audiences:
                 if all(rule.condition == config.systems[system].subset for rule in group.rules[system].values())
                 and self._entities[system] <= group.rules[system].keys() <= config.entities.keys()
             }
-        shapes, self._unusable = {}, set()
+        shapes, self.obstacles = {}, {}
         shaper = cache(lambda: Shaper(config, self._store, tables, ""))
         for system in systems:
             condition = config.systems[system].subset
@@ -142,8 +142,8 @@ class Audiences:
             before = {name: rule for name, rule in before.items() if name in config.entities}
             try:
                 shapes[system] = shaper().under(condition).shape(before, self._filling.is_filled)
-            except Unusable:  # the site's own hub finds that too, and reports it
-                self._unusable.add(system)
+            except Unusable as error:
+                self.obstacles[system] = str(error)
         return shapes
 
     @property
@@ -174,7 +174,7 @@ class Audiences:
 
     def readiness(self, system: str) -> Readiness:
         if system in self._unshaped:
-            return "unusable" if system in self._unusable else "waiting"
+            return "unusable" if system in self.obstacles else "waiting"
         return "waiting" if system in self._group_of and system in self._group_of[system].waiting else "ready"
 
     def read_on(self) -> dict[Name, Sites] | None:

@@ -64,7 +64,7 @@ class Releases:
         return is_waiting
 
     def _note_id(self, entity: str, key: str) -> None:
-        """A restored database can give that id to another row, which must not get the same key."""
+        """Remember the id in one of the site's own keys, since a restored database can give it to another row."""
         id = Spelling(self._system, is_plain=False).id_in(key)
         if id is not None and id > self._store.rows.get(sites.RELEASED_ID + entity, 0):
             self._store.rows.put(sites.RELEASED_ID + entity, id)

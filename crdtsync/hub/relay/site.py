@@ -31,6 +31,7 @@ AFTER_RECORDS = (sites.FILE, undo_log.OUTCOMES)
 # A site that was a member has these positions in the hub's own change log, which says nothing about the site's.
 OF_CHANGE_LOG = (state.CURSORS, state.LOG_PLACES, state.CHANGES, state.SEGMENTS, state.ENTITIES)
 CONSUMER = "relay"
+HELD_BACK = "The changes of {site} wait at the office, since its condition does not fit the tables. {obstacle}"
 
 
 def record_name(key: str) -> LinkName:
@@ -103,10 +104,11 @@ class ServedSite:
         readiness = self._audiences.readiness(self.system)
         if self._has_written or (self._written_links and readiness == "ready"):
             return True
-        if not may_give or self._written_links or readiness == "waiting":
+        if not may_give or readiness == "waiting":
             return False
         has_records = readiness == "ready" and (self.due_records or self._must_compare)
-        return bool(self.due_rows or has_records or (self._span and not is_span_open))
+        has_rows = self.due_rows.keys() - self._written_rows.keys()
+        return bool(has_rows or has_records or (self._span and not is_span_open))
 
     def note(self, name: Name, logged: Logged) -> None:
         self.due_records.setdefault(name, []).extend(logged)
@@ -128,7 +130,10 @@ class ServedSite:
             self._has_written = False
             self._sort(list(self.copy.changes()))
         if self._written_links and self._audiences.readiness(self.system) != "ready":
-            return self._take_heartbeats()  # only a complete graph shows what the links would fetch
+            if obstacle := self._audiences.obstacles.get(self.system):
+                self.refusals.add(HELD_BACK, HELD_BACK.format(site=self.site.name, obstacle=obstacle))
+            return 0  # only a complete graph shows what the links would fetch
+        self.refusals.remove(HELD_BACK)
         links = list(islice(self._written_links, LINKS_AT_ONCE))
         unfinished = Row(False, OPEN_UNMERGED + self.system)
         if len(links) < len(self._written_links):  # the office must not merge a part of a transaction
@@ -143,14 +148,6 @@ class ServedSite:
         self.due_rows |= dict.fromkeys(self.exchange.take(rows))
         self.copy.commit()
         return len(links) + len(rows)
-
-    def _take_heartbeats(self) -> int:
-        """They tell the status why the site waits."""
-        beats = [row for row in self._written_rows if row.key.startswith(state.HEARTBEATS)]
-        for row in beats:
-            del self._written_rows[row]
-        self.due_rows |= dict.fromkeys(self.exchange.take(beats))
-        return len(beats)
 
     def _take_links(self, names: list[LinkName]) -> None:
         for entity, _, key in self.links.take(names):
@@ -181,7 +178,7 @@ class ServedSite:
     def give(self, *, is_span_open: bool) -> int:
         """Write some of what is due to the site's buckets.  Returns the number of rows.  Call `take` just before."""
         readiness = self._audiences.readiness(self.system)
-        if self._written_links or readiness == "waiting":
+        if readiness == "waiting" or (self._written_links and readiness == "ready"):
             return 0
         if readiness == "ready" and self._must_compare:
             self._begin_comparison()
@@ -200,7 +197,8 @@ class ServedSite:
         return count
 
     def _give_rows(self) -> int:
-        rows, self.due_rows = self.due_rows, {}
+        rows, self.due_rows = self.due_rows, {row: None for row in self.due_rows if row in self._written_rows}
+        rows = {row: None for row in rows if row not in self.due_rows}  # the site's own write has to be taken first
         self.copy.write(self.exchange.changes(rows))
         for name in self.records.needed:
             self.note(name, [])

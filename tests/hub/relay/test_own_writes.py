@@ -45,7 +45,7 @@ def test_a_branchs_changes_wait_while_its_condition_does_not_fit_the_tables(comp
     company.tills[1].run(UNCHECKED, "INSERT INTO visit VALUES ('v', 1, 'c2')")
     company.sell(1, "x")
     clock.sleep(30)
-    assert "shop_id" in refusal(company) and "silent" not in refusal(company)
+    assert "The changes of branch1 wait" in refusal(company) and "silent" not in refusal(company)
     company.give_condition(1, "branch_id = 1")
     company.has(0, "SELECT code FROM sale", [("x",)])
     assert "visit:v" in refusal(company) and "secret-2@" not in all_rows(company, 1)
