@@ -70,7 +70,7 @@ def _further_shape(config: HubConfig, flow: Flow) -> list[object]:
 
 def traits_of(config: HubConfig, flows: Sequence[Flow]) -> dict[str, Traits]:
     """By flow name.  What holds for a whole entity is found once, since one can have hundreds of flows."""
-    traits = {}
+    traits: dict[str, Traits] = {}
     for entity, some in grouped(flows, lambda flow: flow.entity).items():
         reads_actions = shops.reads_actions(config, entity)
         with_stock_table = frozenset(each.system for each in config.flows_about(entity) if level_columns(each))

@@ -116,15 +116,17 @@ class HeldQuestion:
         with self._pipeline.lock:
             for entity in self._entities():
                 if not (held_rows.has_any(store, FOUND, entity) or held_rows.has_any(store, ROWS, entity)):
+                    if is_before_recovery(self._rows, self._rows.get(held_rows.RELEASED + entity, 0)):
+                        self._compare_copies_again(entity)
                     self._rows.put(held_rows.RELEASED + entity, store.clock.time())
                     self._rows.delete_all([COMPARED + flow.name for flow in config.flows_about(entity)])
                     self._rows.delete(UNDECIDED + entity)
-                    self._compare_copies_again(entity)
                     self._are_renames_due = True
 
     def _compare_copies_again(self, entity: str) -> None:
         """A copy may have values that a restored hub has forgotten, and an answer that keeps a record sends nothing."""
-        for flow in (each for each in self._pipeline.config.flows_about(entity) if not each.inbound):
+        config = self._pipeline.config
+        for flow in (each for each in config.flows_about(entity) if not (each.inbound or config.two_way(each))):
             report = load_report(self._store, flow.name, self._pipeline.routes[flow.name].fingerprint)
             if flow.verify and report is not None and is_before_recovery(self._rows, report.since):
                 note_gap(self._store, flow.name, "lost", "Some of its rows were held when it was last compared.")

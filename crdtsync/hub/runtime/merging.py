@@ -225,7 +225,7 @@ def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool
 
 
 def _rules(pipeline: Pipeline, entity: str) -> str:
-    """Return digests of what merging depends on: a word for the office, and one for each branch."""
+    """Return what merging depends on, as a digest for the office and one for each branch, with spaces between them."""
     fields = msgspec.to_builtins(pipeline.config.entities[entity].fields, enc_hook=float)
     for field in fields.values():
         del field["start"]  # it decides how rows are read, not how their edits are merged
@@ -233,13 +233,13 @@ def _rules(pipeline: Pipeline, entity: str) -> str:
             if not field[key]:  # so that an upgrade does not merge all records again
                 del field[key]
     readers = [pipeline.routes[flow.name] for flow in pipeline.config.flows_about(entity) if flow.inbound]
-    branches = _branch_words(pipeline, entity)
+    branches = _branch_digests(pipeline, entity)
     of_office = [[route.link_prefix, route.fingerprint] for route in readers if route.link_prefix not in branches]
     return " ".join([state.digest(fields, of_office), *branches.values()])
 
 
-def _branch_words(pipeline: Pipeline, entity: str) -> dict[str, str]:
-    """Return them by the prefix of each branch's links."""
+def _branch_digests(pipeline: Pipeline, entity: str) -> dict[str, str]:
+    """Return a digest of each flow that reads a branch, by the prefix of its links."""
     readers = (pipeline.routes[flow.name] for flow in pipeline.config.flows_about(entity) if flow.inbound)
     return {
         route.link_prefix: state.digest(route.link_prefix, route.fingerprint)[:8]
@@ -251,9 +251,9 @@ def _branch_words(pipeline: Pipeline, entity: str) -> dict[str, str]:
 def _has_only_gained_branches(pipeline: Pipeline, entity: str, former_rules: str) -> bool:
     """Return whether the only changes are branches that have no links yet, and so can alter no record."""
     former, keys = former_rules.split(), pipeline.state.bucket.keys
-    gained = {word: prefix for prefix, word in _branch_words(pipeline, entity).items() if word not in former}
-    empty = {word for word, prefix in gained.items() if next(keys(prefix), None) is None}
-    return [word for word in _rules(pipeline, entity).split() if word not in empty] == former
+    gained = {each: prefix for prefix, each in _branch_digests(pipeline, entity).items() if each not in former}
+    empty = {each for each, prefix in gained.items() if next(keys(prefix), None) is None}
+    return [each for each in _rules(pipeline, entity).split() if each not in empty] == former
 
 
 def _remerge(pipeline: Pipeline) -> Iterator[bool]:
