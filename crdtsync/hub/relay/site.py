@@ -245,6 +245,10 @@ class ServedSite:
         for row in self.copy.keys(False, state.ENTITIES):
             entity, _, key = record_name(row.key)
             self.note((entity, key), [])
+        for entity in self._audiences.entities(self.system):  # an erasure may have assumed a row at the site
+            for prefix in self.links.own(entity):
+                for name in self._hub.bucket.keys(prefix):
+                    self.note((entity, name.removeprefix(prefix)), [])
 
     def _end_comparison(self) -> None:
         self._audiences.store_rules(self.system)
