@@ -21,6 +21,7 @@ TABLES = (
     "INSERT INTO price VALUES ('tea', 300)",
 )
 OPENING = 1000
+DIRTY_BYTES = 1 << 30  # a simulated store checkpoints only by the clock, so a full one would block all nodes
 
 
 def name_of(number):
@@ -43,7 +44,8 @@ class Company:
             (folder / "hub.toml").write_text(text.replace('direction = "both"', 'direction = "in"'))
         stack.enter_context(clock.made_virtual())
         skews = dict.fromkeys(["office", *map(name_of, self.numbers)], clock.skew)
-        self.cluster = stack.enter_context(SimulatedCluster(clock.virtual, ["office"], skews=skews, has_sites=True))
+        cluster = SimulatedCluster(clock.virtual, ["office"], skews=skews, has_sites=True, dirty_bytes_max=DIRTY_BYTES)
+        self.cluster = stack.enter_context(cluster)
         self.start_office()
         sites.note_office_node(self.store)
         clock.sleep(1)
