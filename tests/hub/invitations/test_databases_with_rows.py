@@ -12,6 +12,7 @@ import crdtsync.hub
 from crdtsync.daemon.sites import directory
 from crdtsync.errors import ConfigError, CrdtsyncError, InvitationRefused
 from crdtsync.hub.operations import actions, views
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.store import sites, state
 from tests.cli.running import call
 from tests.hub.clock import clock
@@ -259,7 +260,9 @@ def test_a_delivery_of_which_the_office_has_not_heard(database, office, kind):
     site = trading_site(office, till)
     site.stop()
     sell(office.database, "delivered")
-    until(lambda: site.node.map("stock:1").value["quantity"] == 93 and len(list(site.node.keys("items:"))) == 7)
+    store = site.pipeline.state
+    until(lambda: load_published(store, "stock", ["1"])[0].values["quantity"] == 93)
+    until(lambda: len(list(store.bucket.keys(state.merged_prefix("items")))) == 7)
     office.stop()
     site = office.enter_context(crdtsync.hub.run(site.node, site.config))
     until(lambda: len(books(till)[1]) == 7, 60)
