@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.rules.ids.equal_ids import drawn_prefix
+from crdtsync.hub.runtime import merging
 from crdtsync.hub.store import sites
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -50,3 +51,10 @@ def test_a_drawn_id_goes_where_its_record_goes(company):
     until(lambda: ids() == [7, None], 10, what=ids)
     company.erp.run("UPDATE stock SET branch_id = 2 WHERE code = 's1'")
     until(lambda: ids() == [None, 7], 60, every=0.25, what=ids)
+
+
+def test_branches_that_join_together_make_the_office_merge_no_record_again(company, monkeypatch):
+    sliced, chunks = [], merging.chunks
+    monkeypatch.setattr(merging, "chunks", lambda keys, size: sliced.append(size) or chunks(keys, size))
+    company(3)
+    assert merging.REMERGE_SLICE not in sliced
