@@ -130,8 +130,9 @@ class Business:
             returns.retire_node(self.store, "leeds")
         if arrival == "returning":
             returns.resume(self._file_with(site), self.store, site.system, contents)
-        sites.save(self.store, replace(site, state="joined"))
-        until(lambda: site.system in sites.load_file(sites.copy_of(self.store, "leeds")).sites)
+        sites.save(self.store, site := replace(site, state="joined", invitation=self.store.clock.unique_id()))
+        copy = sites.copy_of(self.store, "leeds")
+        until(lambda: site.system in sites.load_file(copy).sites and sites.load(copy, "leeds") == site)
         clock.sleep(0.5)
         if not self.cluster.is_up("leeds"):
             (self.cluster.start if before else self.cluster.add_site)("leeds")
