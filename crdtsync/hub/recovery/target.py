@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.members import Members
 from crdtsync.hub.recovery.cascades import has_unread_cascade
 from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.safety.verification.target_pass import TargetPass
+from crdtsync.hub.stages.outbound.one_way import doubt_sent_rows
 
 
 class TargetRecovery(TargetPass):
@@ -25,21 +27,30 @@ class TargetRecovery(TargetPass):
         A restored hub may have written them, and their source may have deleted them since.  And if a source changes a
         row between two cascades, the copy's own cascade gives it values that the source never had.
         """
-        pipeline = self._job.pipeline
+        pipeline, system = self._job.pipeline, self._flow.system
         if self._gap.state_time:
-            self._ask_about(keys, "The hub was restored")
+            doubt_sent_rows(pipeline.state, self._flow.name, keys)  # a site has kept its notes of them
+            self._ask_about(keys, f"The hub was restored, and {system} has got rows since")
+        elif not self._gap.is_migration and self._forgets_departed_rows():
+            self._ask_about(keys, f"{system} may have been restored, and has rows that had left its subset or")
         is_explained = has_unread_cascade(pipeline.state, pipeline.config.flows_about(self._flow.entity))
         if "cascaded" in self._gap.kinds and not is_explained:
             self._timing.go_on()
-            self._ask_about(keys, f"A foreign key has changed rows of {self._flow.resource} without a log entry")
+            cause = f"A foreign key has changed rows of {self._flow.resource} without a log entry"
+            self._ask_about(keys, f"{cause}, and {system} has got rows since")
         super()._note_strangers(keys)
 
-    def _ask_about(self, keys: list[str], cause: str) -> None:
+    def _forgets_departed_rows(self) -> bool:
+        """An invited site keeps no trace of a record that has left its subset."""
+        store = self._job.pipeline.state
+        members = Members.of(store, self._flow)
+        return store.is_sites_copy and members is not None and members.is_divided(self._flow.entity)
+
+    def _ask_about(self, keys: list[str], finding: str) -> None:
         store = self._job.pipeline.state
         if not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
             reason = (
-                f"{cause}, and {self._flow.system} has got rows since that no source has, such as "
-                f"{', '.join(keys[:5])}. Delete them there, unless they are its own. "
-                "`crdtsync hub reconcile` lists the rows that are not the hub's."
+                f"{finding} that no source has, such as {', '.join(keys[:5])}. Delete them there, unless they are its "
+                "own. `crdtsync hub reconcile` lists the rows that are not the hub's."
             )
             flow_conflicts.open_conflict(store, self._flow, "gap", reason, keep="Leave the remaining rows alone.")

@@ -8,11 +8,12 @@ from tests.lengths import long_share
 
 SEEDS = range(100, 2100)
 QUICK = (116, 118, 132, 135)
+FOUND = (9520574,)  # these have found faults that no other test shows
 SHRINK_SECONDS = verdicts.shrink_seconds(120)
 
 
 def seeds():
-    for seed in sorted({*QUICK, *long_share(SEEDS, at_least=60)}):
+    for seed in sorted({*QUICK, *FOUND, *long_share(SEEDS, at_least=60)}):
         yield pytest.param(seed, marks=[pytest.mark.long] * (seed not in QUICK))
 
 

@@ -105,3 +105,22 @@ def test_a_new_row_does_not_get_the_key_of_one_that_the_branch_entered_after_its
     till.run("INSERT INTO visit (branch_id, note) VALUES (1, 'new')")
     company.has(0, visits, [(2, "given away"), (1, "new")])
     assert till.rows(visits) == [(1, "new")] and not views.questions(company.store)
+
+
+def test_a_one_way_branch_is_told_of_a_row_that_its_backup_has_brought_back(company, tmp_path):
+    company = company(is_two_way=False)
+    clock.sleep(20)
+    copy(company.tills[1].path, tmp_path / "backup.db")
+    move(company, "c1", 2)
+    until(lambda: "secret-1@" not in all_rows(company, 1), 30, every=1)
+    company.hubs[1].stop()
+    copy(tmp_path / "backup.db", company.tills[1].path)
+    company.start(1)
+    until(lambda: views.questions(company.store), 60, every=1)
+    (question,) = views.questions(company.store)
+    assert "had left its subset" in question["reason"] and "such as c1." in question["reason"]
+    company.tills[1].run("DELETE FROM customer")
+    answer(company, "hub")
+    await_health(company)
+    move(company, "c1", 1)
+    company.has(1, CUSTOMERS, [("c1", 0)])

@@ -13,6 +13,7 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.spelling import EMPTY_KEY, plain_form
 from crdtsync.hub.mapping.pages import Invalid, Item, Plan
 from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
@@ -30,6 +31,7 @@ from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.change_log import LogPage
+from crdtsync.hub.store.state import State
 
 IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
 FIRST_IN_DOUBT = "?1"  # the same, until it has confirmed a first write
@@ -40,6 +42,17 @@ RowSource = Callable[[Sequence[str]], list[bytes | None]]
 def _is_as_stored(row: bytes) -> bool:
     """Whether an expanded record's write has just the values in its row: no former fields, and no large values."""
     return not (FORMER_MARK in row or pieces.MARK in row)
+
+
+def _sent_key(flow: str, key: str) -> str:
+    return state.SENT + state.digest(flow, key)
+
+
+def doubt_sent_rows(store: State, flow: str, keys: Sequence[str]) -> None:
+    """Have these keys written again when their records are next due, even if those are as they were last sent."""
+    names = [_sent_key(flow, key) for key in keys]
+    known = (name for name, row in zip(names, store.rows.packed("", names), strict=True) if row is not None)
+    store.rows.put_packed(dict.fromkeys(known, codec.pack(IN_DOUBT)))
 
 
 class OneWay:
@@ -192,7 +205,7 @@ class OneWay:
         return item_for(self._mapper, key, seen, None, {}) if is_wanted else None
 
     def _sent_key(self, key: str) -> str:
-        return state.SENT + state.digest(self._flow.name, key)
+        return _sent_key(self._flow.name, key)
 
     def may_have(self, key: str) -> bool:
         """Whether the flow may have written a row with this key."""
