@@ -162,6 +162,7 @@ class _Relay:
         for site in self._sites.values():
             site.links.layouts, site.exchange.owners = layouts, self._owners
         self._shown_links = {prefix for each in layouts.values() for prefix in each.of_office}
+        self._audiences.later.links = {entity: each.of_office for entity, each in layouts.items()}
         self._take_tables()
         for entity in config.entities.keys() - self._cursors.keys():
             self._cursors[entity] = Cursor.at_end(pipeline.change_log, entity, 0)
