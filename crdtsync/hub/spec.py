@@ -978,6 +978,11 @@ class HubConfig:
     def is_partial(self) -> bool:
         return self.sites is not None and self.sites.is_partial
 
+    @property
+    def unseen_sites(self) -> set[str]:
+        """At an invited site, the systems of the others.  It gets neither their tables nor their heartbeats."""
+        return set(self.sites.names) - {self.site} if self.sites and self.site else set()
+
     def flows_of(self, system: str) -> list[Flow]:
         return list(self._flows_by_system.get(system, ()))
 

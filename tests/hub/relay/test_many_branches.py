@@ -58,3 +58,15 @@ def test_branches_that_join_together_make_the_office_merge_no_record_again(compa
     monkeypatch.setattr(merging, "chunks", lambda keys, size: sliced.append(size) or chunks(keys, size))
     company(3)
     assert merging.REMERGE_SLICE not in sliced
+
+
+def test_a_branch_that_starts_with_unread_deletions_waits_for_no_other_branch(company):
+    visits = "CREATE TABLE visit (code TEXT PRIMARY KEY, customer TEXT REFERENCES customer ON DELETE CASCADE)"
+    company = company(statements=[visits])
+    company.erp.run("INSERT INTO visit VALUES ('v', 'c1')")
+    company.has(1, "SELECT code FROM visit", [("v",)])
+    clock.sleep(20)
+    company.hubs[1].stop()
+    company.tills[1].run("DELETE FROM visit")
+    company.start(1)
+    company.has(0, "SELECT code FROM visit", [], seconds=8)

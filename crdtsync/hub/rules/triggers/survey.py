@@ -150,9 +150,8 @@ class Survey:
         self.reading = Reading(self._config.flows_of(system))
         entities = {flow.entity for flow in self.reading.flows if flow.outbound}
         readers = (flow for flow in self._config.flows if flow.inbound and flow.entity in entities)
-        # An invited site never sees the other sites' tables.  They are copies of the office's, which stand for them.
-        unseen = config.sites.names if config.sites and config.site else ()
-        names = sorted({flow.system for flow in readers} - {system, *unseen})
+        # The other sites' tables are copies of the office's, which stand for them.
+        names = sorted({flow.system for flow in readers} - {system, *config.unseen_sites})
         databases = [name for name in names if _has_triggers(self._config, name)]
         self.origins = [Origin(self._config, store, name) for name in databases]
         self._unread_sides = [Side(name, self._config.flows_of(name)) for name in names if name not in databases]

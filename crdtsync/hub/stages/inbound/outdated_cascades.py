@@ -36,7 +36,7 @@ class OutdatedCascades:
         self._entities = {flow.resource: flow.entity for flow in flows}
         self._is_database = pipeline.config.systems[system].type in DATABASES
         self._patient_until = self._clock.monotonic() + STARTING_SECONDS
-        self._looked_at: set[str] = set()  # the systems whose looks other nodes have reported
+        self._looked_at = pipeline.config.unseen_sites  # and the systems whose looks other nodes have reported
         self._last: tuple[str, Counter[str]] = "", Counter()  # a transaction, with its deletions by entity
 
     def await_looks(self, page: Page, worker: Worker) -> Steps[None]:
