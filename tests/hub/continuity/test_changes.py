@@ -12,8 +12,8 @@ from crdtsync.hub.operations.comparison import Comparison
 from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.streams import PageReader
-from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.stages.outbound.one_way import OneWay
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
@@ -499,12 +499,13 @@ def test_a_change_of_a_key_that_is_due_outlasts_a_change_of_direction(sites, was
     both, office, branch = painted(sites, two_way=was_two_way)
     if is_sent:
         lost = ConnectionError("The answer and the echo are lost.")
-        with mock.patch.object(*(Mover, "confirm") if was_two_way else (OneWay, "confirm"), side_effect=lost):
+        with mock.patch.object(TwoWay if was_two_way else OneWay, "confirm", side_effect=lost) as confirm:
             clock.stall("stream/branch")
             office.run(*RED_TO_PINK)
             wait_for(lambda: contents(branch, "colour") == [("blue", 1), ("pink", 2)])  # the hub keeps trying
             both.stop()
             clock.stall()
+        assert confirm.called
     else:
         with both.undelivered():
             office.run(*RED_TO_PINK)
