@@ -209,10 +209,14 @@ class Multiset:
             return found
 
         found = [[event(change, key, *side, logged) for key, side in rows.items()] for change, rows, logged in steps]
+        passing = set()  # an update that keeps the row's name takes no copy away in between
         for old, new in _updates_in(changes, found):
-            if old.deleted and not old.own:
+            if not old.own and self.key_of(old.data) == self.key_of(new.data):
+                passing.add(id(old))
+                new.type = "update" if new.type == "insert" else new.type
+            elif old.deleted and not old.own:
                 old.data[SUCCESSOR] = {name: new.data.get(name) for name in (*self._references, ROW)}
-        return found
+        return [[each for each in events if id(each) not in passing] for events in found]
 
     def _judge_forms(self, event: Event, key: Key, *, is_mixed: bool) -> None:
         """Refuse a row whose copies have several forms.  The `ref` lets its first good event end the dead letter."""
@@ -373,7 +377,7 @@ class Multiset:
         )
 
     def _note(self, key: Key, kind: str = "copies") -> str:
-        return f"{kind}/{self._flow.resource}/{key}"
+        return f"{kind}/{self._flow.first_resource}/{key}"  # the table may be renamed before the echo is read
 
     def _note_copies(self, key: Key, had: int, wanted: int) -> None:
         """Without a note, an echo takes an insert for the only copy, and a deletion for the last."""
