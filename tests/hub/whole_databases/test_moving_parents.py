@@ -141,16 +141,14 @@ def test_a_server_keeps_the_children_of_merged_parents(play, story, kind, way):
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_a_deleted_parent_that_is_out_of_place_stays_while_a_childs_move_is_refused(
-    database, connect, hub, way, request
-):
+@pytest.mark.usefixtures("in_order")
+def test_a_deleted_parent_that_is_out_of_place_stays_while_a_childs_move_is_refused(database, connect, hub, way):
     keys, setup = TEXT_KEYS | {"on_delete": "CASCADE"}, (*DELETING_TABLES, *ROWS, *LOWER_ROWS)
     source, target = database("sqlite", "main"), database("sqlite")
     source.run(*(each.format(**keys) for each in setup))
     running = connect(source, target, options=WAYS[way])
     become_equal(source, target)
     running.stop()
-    request.getfixturevalue("in_order")  # only now, since `hub init` would report it
     target.run("CREATE TRIGGER fixed BEFORE UPDATE OF shelf ON box BEGIN SELECT raise(ABORT, 'It is fixed.'); END")
     source.run(*(each.format(**keys) for each in REMOVALS["it was renamed"]))
     expected, running = rows_of(source, setup), hub(running.pipeline.config)
