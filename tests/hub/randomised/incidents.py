@@ -44,6 +44,10 @@ class Incidents:
     def begin(self, restored=None, *, goes_back=False):
         self.open = self.open or Incident(restored, goes_back)
 
+    @property
+    def owes_corrections(self):
+        return bool(self._held.inexact)
+
     def conflicts(self):
         """Return the open conflicts that only an incident can explain."""
         return [each for each in self._trial.hub.conflicts() if not self._trial.questions.is_about_writes(each)]
@@ -174,11 +178,25 @@ class Incidents:
                     table, tag = self._locate({"entity": part["entity"], "key": record.partition(":")[2]})
                     incident.unwanted[record] = self._sites()[system], table, tag
             name = "hub" if has_lost else system
+        elif not part["field"] and self._is_unnamed(part):
+            name = self._side_for_unnamed_row(part, truth)
         else:
             name = next((name for name in sides if self._has_true_value(name, part, truth)), None)
             assert name, f"No answer leads to the truth: {json.dumps(part)}"
         incident.promised += [each for each in sides[name]["results"] if each["record"] not in incident.unwanted]
         return f"--side={name}"
+
+    def _is_unnamed(self, part):
+        """A deleted record has no values, so only its key could show the tag."""
+        key = () if part["entity"] in self._trial.subsets.tables else self._table(part["entity"]).key
+        return bool(key) and "tag" not in key and "tag" not in self._record(f"{part['entity']}:{part['key']}")
+
+    def _side_for_unnamed_row(self, part, truth):
+        """Keep it if its database has a true row that the deleting one lacks."""
+        name, systems = self._table(part["entity"]).name, {each["value"]: each["system"] for each in part["sides"]}
+        found = [truth, *(rows.read(self._sites()[systems[is_kept]], self._trial.schema) for is_kept in (True, False))]
+        true, kept, others = ({row["tag"] for row in each[name]} for each in found)
+        return systems[bool(true & kept - others)]
 
     def _exists(self, record, truth):
         entity, _, key = record.partition(":")

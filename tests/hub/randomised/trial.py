@@ -253,7 +253,9 @@ class Trial:
         def attend():
             nonlocal since
             now = clock.monotonic()
-            if self.setup.is_virtual and is_known and now > began + HIDDEN_SECONDS / 4:
+            if self.incidents.owes_corrections:  # the operator's own answer has left rows wrong
+                since = {}
+            elif self.setup.is_virtual and is_known and now > began + HIDDEN_SECONDS / 4:
                 since = {each: since.get(each, now) for each in self._wrong_rows(expected)}
                 lasting = [each for each, time in since.items() if now > time + HIDDEN_SECONDS]
                 assert not lasting or any(self.wrong_status()), "\n".join([HIDDEN, *lasting])
