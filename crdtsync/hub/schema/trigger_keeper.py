@@ -148,7 +148,7 @@ class TriggerKeeper:
             self._holds = {"": str(error)} if system.guard_triggers and not self._notes.get(JUDGED) else self._holds
             self._warn([advice.undecided(system, error)])
             return RETRY_SECONDS
-        refusals = self._set_guards(connector, verdicts)
+        refusals, has_altered = self._set_guards(connector, verdicts)
         given_up = self._hold_unguarded_writes(verdicts)
         self._apply_stamps(verdicts, computed)
         self._note(WITH_TWINS, [each.trigger.label for each in verdicts if each.has_twin] or None)
@@ -157,6 +157,8 @@ class TriggerKeeper:
         others = [each for each in verdicts if each.trigger.label not in {*given_up, *unconfirmed}]
         warnings = advice.warnings(system, others, self._survey.reading.lacking_privilege)
         self._warn([*refusals, *given_up.values(), *warnings])
+        if has_altered:  # a migration that puts a trigger back as it was would also restore the version that was read
+            return 0
         return RETRY_SECONDS if refusals or unconfirmed or self._survey.is_provisional else JUDGE_SECONDS
 
     def _newly_without_twins(self, verdicts: list[Verdict]) -> list[str]:
@@ -165,9 +167,9 @@ class TriggerKeeper:
         self._twins_missed_at = {label: self._twins_missed_at.get(label, now) for label in labels}
         return [label for label, since in self._twins_missed_at.items() if now < since + RETRY_SECONDS]
 
-    def _set_guards(self, connector: Connector, verdicts: list[Verdict]) -> list[str]:
-        """Returns what was refused."""
-        triggers, refusals, holds = connector.triggers(), [], dict[str, str]()
+    def _set_guards(self, connector: Connector, verdicts: list[Verdict]) -> tuple[list[str], bool]:
+        """Returns what was refused, and whether a trigger was altered."""
+        triggers, refusals, holds, has_altered = connector.triggers(), [], dict[str, str](), False
         try:
             if verdicts:
                 triggers.recover()
@@ -187,12 +189,13 @@ class TriggerKeeper:
                     verdict.set_off_by if is_wanted and not verdict.is_optional else (), refusals[-1]
                 )
             else:
+                has_altered = True
                 (labels.add if is_wanted else labels.discard)(verdict.trigger.label)
                 self._inventory.forget(*([] if is_wanted else [_guard_of(verdict.trigger)]))
                 log.info("%s %s.", subject, f"has got a guard: {verdict.reason}" if is_wanted else "has lost its guard")
         self._holds = holds
         self._tell_mappers_of_checks(verdicts, labels)
-        return refusals
+        return refusals, has_altered
 
     def _without_those_that_wait(self, changes: list[tuple[Verdict, bool]]) -> list[tuple[Verdict, bool]]:
         """Only the main hub knows what all partitions have delivered, so it alone takes a needed guard out."""
