@@ -9,6 +9,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Page, Unavailable
 from crdtsync.hub.connectors.sql import delivery_numbers
 from crdtsync.hub.connectors.sqlite.delivery_numbers import SQLiteNumbers
+from crdtsync.hub.operations import actions, views
 from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.store.logs.delivery_numbers import PER_TERM
 from tests.hub.clock import clock
@@ -91,6 +92,12 @@ def sites(database, hub, request, monkeypatch):
     return made
 
 
+@pytest.fixture
+def long_outage(monkeypatch):
+    """All writes wait during the first minute in which a log cannot be read."""
+    monkeypatch.setattr("crdtsync.hub.stages.inbound.source.FAILING_SECONDS_MAX", 0)
+
+
 @long
 @each_server
 @pytest.mark.parametrize("entity", ["", "partitions = 2"])
@@ -132,6 +139,7 @@ def test_a_start_fences_the_commit_of_the_hub_before(sites, kind, monkeypatch):
 
 @long
 @each_server
+@pytest.mark.usefixtures("long_outage")
 def test_an_applied_delivery_without_an_answer_waits_for_the_log_and_is_not_repeated(sites, kind):
     sites.prepare(kind).start()
     sites.become_healthy()
@@ -148,6 +156,7 @@ def test_an_applied_delivery_without_an_answer_waits_for_the_log_and_is_not_repe
 
 @long
 @each_server
+@pytest.mark.usefixtures("long_outage")
 def test_a_delivery_that_was_not_applied_needs_no_log(sites, kind):
     sites.prepare(kind).start()
     sites.become_healthy()
@@ -278,7 +287,7 @@ def test_a_return_in_a_lost_log_counts_although_a_delivery_has_cancelled_it(site
 @long
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
 @pytest.mark.parametrize("entity", ["", "partitions = 2"])
-def test_a_delivery_that_is_lost_with_its_number_is_repeated(sites, kind, entity, request, monkeypatch, caplog):
+def test_a_delivery_that_is_lost_with_its_number_is_asked_about(sites, kind, entity, request, monkeypatch):
     sites.prepare(kind, verify="true", entity=entity).start()
     with unread_branch(sites, monkeypatch):
         numbers = sites.branch.run("SELECT hub, system_name, counter FROM crdtsync_hubs WHERE counter < 0")
@@ -291,10 +300,16 @@ def test_a_delivery_that_is_lost_with_its_number_is_repeated(sites, kind, entity
             f"UPDATE crdtsync_hubs SET counter = {number} WHERE hub = '{hub}' AND system_name = '{writer}'"
         )
     lose_log(sites.branch, kind, request)
-    sites.start(98)
+    sites.start(quantity=None)
+    store = sites.running.pipeline.state
+    until(lambda: list(views.conflicts_of_hub(store, status="open")), 60)
+    assert [each.rows(QUANTITY) for each in (sites.office, sites.branch)] == [[(98,)], [(99,)]]
+    (question,) = views.conflicts_of_hub(store, status="open")
+    assert GONE_BACK in question["cause"]
+    actions.resolve(store, question["id"], side="office", by="dana", reason="The branch was restored.")
+    sites.have(98)
     sites.sell()
     sites.have(97)
-    assert caplog.text.count(GONE_BACK) == 1
 
 
 def test_a_fence_without_an_answer_does_not_hide_a_number_that_has_gone_back(sites, monkeypatch, caplog):

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
 from functools import partial
-from itertools import islice, starmap
+from itertools import chain, islice, starmap
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.renames import naming_of
@@ -131,6 +131,9 @@ class EmptiedColumns:
         """Return whether so many rows lack a value that they had at their last recorded change."""
         from crdtsync.hub.rules.ids.translator import Translator  # only a hub with local ids loads it at its start
 
+        rows = self._rows_with_value(flow, old, new, blank.name)
+        if len(first := list(islice(rows, least))) < least:  # a connector takes time for each table of its system
+            return False
         with closing(connect(self._config, flow.system, self._store)) as connector:
 
             def is_lost(valued: ValuedRow) -> bool:
@@ -138,7 +141,7 @@ class EmptiedColumns:
                 row = connector.with_local_ids(flow, named) if isinstance(connector, Translator) else named
                 return row is not None and blank.is_in_unchanged_row(row, valued.version)
 
-            return len(list(islice(filter(is_lost, self._rows_with_value(flow, old, new, blank.name)), least))) == least
+            return len(list(islice(filter(is_lost, chain(first, rows)), least))) == least
 
     def _rows_with_value(self, flow: Flow, old: TableModel, new: TableModel, name: str) -> Iterator[ValuedRow]:
         """Yield the rows that had their record's value in a column, and not its default."""
