@@ -57,3 +57,21 @@ def test_a_row_whose_creation_was_cut_off_gets_its_new_key_with_the_others(reque
         until(has_arrived)
         assert copy.complaints_after(60) == []
         assert "dead letter" not in copy.hub.log.read_text()
+
+
+def test_keys_change_in_the_first_write_that_has_to_open_a_trigger(request, tmp_path):
+    """Opening the trigger is a commit of its own, which must not pass for that of the moves."""
+    with copy_between(request, tmp_path, "postgres", "postgres") as copy:
+        for statement in TABLES:
+            copy.source.run(statement)
+        copy.start("--two-way")
+        copy.target.run(
+            "CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NOTIFY shelves; RETURN NULL; END'"
+        )
+        copy.target.run("CREATE TRIGGER tell AFTER UPDATE ON shelf FOR EACH ROW EXECUTE FUNCTION tell()")
+        rename(copy.source, (1, 9), (2, 1), (9, 2))
+        swapped = copy.source.run(REPORT)
+        until(lambda: copy.target.run(REPORT) == swapped)
+        assert copy.complaints_after(60) == []
+        assert copy.target.run("SELECT tgenabled::text FROM pg_trigger WHERE tgname = 'tell'") == [("A",)]
+        assert copy.source.run(REPORT) == copy.target.run(REPORT) == swapped

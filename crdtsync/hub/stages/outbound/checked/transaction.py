@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from itertools import chain
 
 from crdtsync.hub.connector import BrokenReference, Connector, Result, TransactionRefused
@@ -76,7 +76,9 @@ class CheckedTransaction(Transaction):
         try:
             for _ in range(RESTARTS_MAX):
                 with suppress(DeadEnd), connector.without_foreign_keys(checks_references=True):
-                    with self.numbered(), connector.transaction():
+                    with ExitStack() as until_committed, connector.transaction():
+                        # Not earlier: a connector may commit preparations of its own before it begins.
+                        until_committed.enter_context(self.numbered())
                         self._write_unchecked(connector)
                     return True
         except (BrokenReference, TransactionRefused):
