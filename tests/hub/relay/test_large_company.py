@@ -43,6 +43,7 @@ def test_stock_and_orders_end_exact_and_no_branch_waits_for_another(company):
     company = company(BRANCHES)
     trade, everybody, away = Trade(company), company.numbers, company.numbers[9::10]
     near = [number for number in everybody if number not in away]
+    until(lambda: status_of(company.office)["ready"], 120, every=2, what=company.warnings)
     company.cut_off(*away)
     trade.go_on(everybody, near)
 
