@@ -186,10 +186,14 @@ class Translator(Connector):
         yield from ((key, event.data) for (key, _), event in zip(rows, events, strict=True))
 
     def with_local_ids(self, flow: Flow, row: dict[str, Any]) -> dict[str, Any] | None:
-        """Return a row with the database's ids in place of the hub's keys, unless one of those has none."""
+        """Return a row with the database's ids in place of the hub's keys, unless one of those has none.
+
+        It also works for a table that a migration has just renamed.
+        """
         if not self._translates(flow):
             return row
-        located = self._located(flow, [Write("", row, {}, {})])
+        table, writes = self._tables.columns[flow.resource], [Write("", row, {}, {})]
+        located = locate(table, flow, writes, self._loose, self._tables.logged_pairs)
         return located[0].key_data if located else None
 
     def _located(self, flow: Flow, writes: Sequence[Write]) -> dict[int, Write]:
