@@ -210,8 +210,9 @@ class Settings(Table):
     `ignore`, which lists the flows to leave out. See docs/guide/monitoring.md#early-warnings."""
     sites: bool = False
     """Set it to true if other sites will join by invitation. The setting affects the source's new tables, which the hub
-    adds by itself: they get local ids. With local ids, a row can have a different id in each database. That works with
-    any kind of database at a site. See docs/guide/hub-sites.md and docs/guide/hub-ids.md#local-ids."""
+    adds by itself: if they are two-way, they get local ids. With local ids, a row can have a different id in each
+    database. That works with any kind of database at a site. See docs/guide/hub-sites.md and
+    docs/guide/hub-ids.md#local-ids."""
     equal_ids: bool = False
     """If it is true, a row has the same id in this hub's database and at the invited sites. For that, each database has
     to generate ids that no other one generates. SQLite cannot do so, and the hub still translates the ids at a site

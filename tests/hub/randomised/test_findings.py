@@ -609,6 +609,29 @@ TIMED_PLANS = [
         "work kill_and_start_hub work contend kill_and_start_hub agree back_up_database work work restore_database",
         id="undone key change",
     ),
+    pytest.param(
+        9540781,
+        Setup((SQLITE,) * 2, is_virtual=True, has_subsets=True, migrates=True, has_nodes=True),
+        "create_tables_for_migrations create_divided_tables write start_hub write write agree work write write agree "
+        "answer_to_follow write rename_table write_steadily write write_steadily agree",
+        id="renamed table with a blank column",
+    ),
+    pytest.param(
+        9540519,
+        Setup(
+            (SQLITE,) * 3,
+            is_two_way=False,
+            starts_two_way=False,
+            is_virtual=True,
+            grows=True,
+            reshapes=True,
+            has_outages=True,
+            has_nodes=True,
+        ),
+        f"create_tables_for_migrations write start_hub write write add_table write {'write_steadily ' * 6}"
+        "agree work write write agree",
+        id="reused id in a new table of a one-way office",
+    ),
 ]
 
 

@@ -81,7 +81,7 @@ class LaterTables:
         self._wildcards = wildcard_flows(tomllib.loads(config.written.text))
         self._of_databases = [flow for flow in self._wildcards if is_database(config, flow["system"])]
         self._is_two_way = any(flow["direction"] != "out" and flow["system"] != system for flow in self._of_databases)
-        self._is_two_way |= config.hub.sites
+        self._is_two_way |= config.hub.sites and any(flow["direction"] == "both" for flow in self._of_databases)
 
     @cached_property
     def _catalogue(self) -> Catalogue:
