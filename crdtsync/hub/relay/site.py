@@ -247,8 +247,8 @@ class ServedSite:
             self.note((entity, key), [])
         for entity in self._audiences.entities(self.system):  # an erasure may have assumed a row at the site
             for prefix in self.links.own(entity):
-                for name in self._hub.bucket.keys(prefix):
-                    self.note((entity, name.removeprefix(prefix)), [])
+                for link in self._hub.bucket.keys(prefix):
+                    self.note((entity, link.removeprefix(prefix)), [])
 
     def _end_comparison(self) -> None:
         self._audiences.store_rules(self.system)

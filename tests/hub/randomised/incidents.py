@@ -7,6 +7,7 @@ The sites go on writing, so the questions that their writes raise can come at an
 
 import json
 import re
+import sqlite3
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
@@ -123,7 +124,10 @@ class Incidents:
             site, name = self._sites()[notice["flow"].partition(".")[0]], self._name_of(notice["entity"])
             assert site not in trial.writers
             if name in trial.subsets.tables:
-                surplus = trial.subsets.delete_surplus(site, name)
+                try:
+                    surplus = trial.subsets.delete_surplus(site, name)
+                except sqlite3.IntegrityError:  # the notice about their children is yet to come
+                    continue
             elif surplus := rows.surplus_tags(trial.schema[name], truth, rows.read(site, trial.schema)):
                 site.run(Delete(trial.schema[name], surplus).sql(site))
             trial.journal.note(site.name, f"-- {notice['reason']} The operator deletes {surplus}.")
