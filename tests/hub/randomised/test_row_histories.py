@@ -118,7 +118,7 @@ def insert_in_rebuilt_table(trial, site):
 @pytest.mark.parametrize("is_stopped", [False, True])
 @pytest.mark.parametrize("editor", [0, 1])
 @pytest.mark.parametrize("insert", [insert_in_lost_log, insert_in_rebuilt_table])
-def test_an_insert_in_a_gap_follows_the_deletion_of_an_equal_row_that_was_never_sent(start, insert, editor, is_stopped):
+def test_an_insert_in_a_gap_is_asked_about_if_another_site_has_deleted_an_equal_row(start, insert, editor, is_stopped):
     trial = start_without_key(start)
     trial.hub.stop()
     insert_and_delete(trial.sites[1 - editor])
@@ -128,6 +128,9 @@ def test_an_insert_in_a_gap_follows_the_deletion_of_an_equal_row_that_was_never_
         trial.hub.stop()
     insert(trial, trial.sites[editor])
     trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM note") == [[OLD, NEW] if place == editor else [OLD] for place in (0, 1)]
+    (question,) = trial.hub.conflicts()
+    trial.hub.resolve(question, commands.system_of(trial, trial.sites[editor]))
     assert rows_of(trial, "SELECT * FROM note") == [[OLD, NEW]] * 2
     assert not trial.hub.conflicts()
 
