@@ -33,5 +33,9 @@ def test_a_row_whose_deletion_is_on_its_way_does_not_return_without_the_column(s
     copy.run(DROP)
     expected = sorted(source.run("SELECT * FROM visit"))
     trial.start_hub()
+    if statements == (DROP, UPDATE):  # nothing shows that the copy's rows without the column are older than the update
+        assert rows_of(trial, "SELECT * FROM visit")[0] == expected
+        (question,) = trial.hub.conflicts()
+        trial.hub.resolve(question, "source")
     assert rows_of(trial, "SELECT * FROM visit") == [expected, expected]
     assert not list(trial.wrong_status())

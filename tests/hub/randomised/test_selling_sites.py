@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.link_follower import LinkFollower
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store.logs import queues
@@ -214,7 +215,7 @@ def test_a_counter_that_several_sites_change_waits_with_a_migrated_table(shops, 
         clock.sleep(1)
     shops.trial.mend_lines()
     ((sold,),) = shops.trial.oracle.run("SELECT sold FROM company")
-    clock.until(lambda: shops.nodes[target].node.get("company:1")["sold"] == sold, 20)
+    clock.until(lambda: Work(shops.nodes[target].store).record("company", "1").merged.values["sold"] == sold, 20)
     clock.sleep(1)
     shops.assert_right()
 
