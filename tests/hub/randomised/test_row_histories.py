@@ -143,4 +143,7 @@ def test_an_insert_in_a_gap_does_not_undo_the_later_deletion_of_an_equal_row(sta
     insert_and_delete(trial.sites[1])
     clock.sleep(3)
     trial.start_hub()
+    assert rows_of(trial, "SELECT * FROM note") == [[OLD, NEW], [OLD]]
+    (question,) = trial.hub.conflicts()
+    trial.hub.resolve(question, "copy")
     assert rows_of(trial, "SELECT * FROM note") == [[OLD]] * 2
