@@ -60,6 +60,14 @@ def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_
     return None
 
 
+def why_records_may_be_old(store: State) -> Reason | None:
+    """Return None once all flows are read again and all rows are decided."""
+    for prefix, condition in ((OUTDATED, conditions.RESTORE), (UNDECIDED, conditions.GAP)):
+        for key in store.bucket.keys(prefix):
+            return condition.about(key.removeprefix(prefix))
+    return None
+
+
 def _is_merged_later(pipeline: Pipeline, flow: Flow, source: Flow) -> bool:
     """A system that has been read again goes on without a site that is away, once any other site is in reach.
 

@@ -20,9 +20,8 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
 from crdtsync.hub.relay.dangling import Dangling
-from crdtsync.hub.relay.later_rows import LaterRows
 from crdtsync.hub.rules.privacy.joins import Row
-from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Node, Reach, Sites
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Reach, Sites
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Unusable, origins, stored_tables
 from crdtsync.hub.spec import HubConfig
@@ -37,8 +36,8 @@ Readiness = Literal["ready", "waiting", "unusable"]
 
 
 class _Group:
-    def __init__(self, store: State, shape: Shape, dangling: Dangling, later: LaterRows) -> None:
-        self._store, self.shape, self.graph, self._dangling, self._later = store, shape, Graph(), dangling, later
+    def __init__(self, store: State, shape: Shape, dangling: Dangling) -> None:
+        self._store, self.shape, self.graph, self._dangling = store, shape, Graph(), dangling
         self.rules: dict[str, dict[str, TableRule]] = {}  # by system and entity
         self.waiting: Sites = set()  # for `reading` to end
         self.reading: Iterator[dict[Name, Sites]] | None = None
@@ -59,16 +58,12 @@ class _Group:
 
     def update(self, entity: str, rows: Mapping[str, bytes | None]) -> dict[Name, Sites]:
         nodes = {key: self._reader.node(self.shape, entity, key, row, self._matching) for key, row in rows.items()}
-        for key, values in self._later.among(entity, rows):
-            nodes[key] = _joined(nodes[key], self._node_with(entity, key, values))
         nodes = {key: self._dangling.with_bars(node, rows[key]) for key, node in nodes.items()}
         return {name: self.among(labels) for name, labels in self.graph.update(entity, nodes).items()}
 
     def reach(self, system: str, entity: str, key: str, values: Mapping[str, Any]) -> Reach:
-        return self.graph.reach(system, entity, key, self._node_with(entity, key, values))
-
-    def _node_with(self, entity: str, key: str, values: Mapping[str, Any]) -> Node:
-        return self._reader.node_of_row(self.shape, entity, self._reader.row_with(entity, key, values), self._matching)
+        node = self._reader.node_of_row(self.shape, entity, self._reader.row_with(entity, key, values), self._matching)
+        return self.graph.reach(system, entity, key, node)
 
     def among(self, labels: Sites) -> Sites:
         return set(self.rules) if EVERY_SITE in labels else labels & self.rules.keys()
@@ -87,7 +82,7 @@ class Audiences:
     """Only one thread at a time may use it."""
 
     def __init__(self, store: State) -> None:
-        self._store, self.dangling, self.later = store, Dangling(store), LaterRows(store)
+        self._store, self.dangling = store, Dangling(store)
         self._groups: dict[str, _Group] = {}  # by a digest of their shape
         self._group_of: dict[str, _Group] = {}  # by system
         self._unshaped: Sites = set()  # they have a condition, and no group
@@ -105,9 +100,7 @@ class Audiences:
         shapes = self._shapes(config, [system for system in systems if config.systems[system].subset])
         self._group_of, groups = {}, {}
         for name, some in grouped(shapes, lambda system: _digest(shapes[system])).items():
-            group = groups[name] = self._groups.get(name) or _Group(
-                self._store, shapes[some[0]], self.dangling, self.later
-            )
+            group = groups[name] = self._groups.get(name) or _Group(self._store, shapes[some[0]], self.dangling)
             group.configure(config, {system: shapes[system].rules for system in some})
             self._group_of |= dict.fromkeys(some, group)
         self._groups, self._with_all = groups, {}
@@ -209,6 +202,9 @@ class Audiences:
         """Return whether the entity's rows can bring others into the site's subset."""
         return system in self._group_of and entity in self._group_of[system].shape.joins
 
+    def has_all(self, system: str, entity: str) -> bool:
+        return system in self._with_all.get(entity, ())
+
     def reach(self, system: str, entity: str, key: str, values: Mapping[str, Any]) -> Reach:
         """Return what it would add if the site gave these values to a record of an entity that `is_linked`."""
         return self._group_of[system].reach(system, entity, key, values)
@@ -234,29 +230,18 @@ class Audiences:
 
     def has(self, system: str, entity: str, key: str) -> bool:
         """Return whether a record of an entity that the site `gets` is in its subset."""
-        if system in self._with_all.get(entity, ()):
+        if self.has_all(system, entity):
             return True
         return system in self._group_of and self._group_of[system].graph.is_member(system, entity, key)
 
     def members(self, system: str) -> Iterator[Name]:
         group = self._group_of.get(system)
-        whole = (entity for entity in self._entities[system] if system in self._with_all.get(entity, ()))
+        whole = (entity for entity in self._entities[system] if self.has_all(system, entity))
         return chain(group.graph.members(system) if group else (), *map(self._all, whole))
 
     def _all(self, entity: str) -> Iterator[Name]:
         prefix = state.merged_prefix(entity)
         return ((entity, name.removeprefix(prefix)) for name in self._store.bucket.keys(prefix))
-
-
-def _joined(node: Node | None, other: Node) -> Node:
-    """Return a node that belongs wherever one of the two does."""
-    if node is None:
-        return other
-    return node._replace(
-        matches=tuple(dict.fromkeys(node.matches + other.matches)),
-        addresses=list(dict.fromkeys(node.addresses + other.addresses)),
-        references=list(dict.fromkeys(node.references + other.references)),
-    )
 
 
 def _digest(shape: Shape) -> str:

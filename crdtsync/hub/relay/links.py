@@ -19,6 +19,7 @@ from crdtsync.hub.records.stored import read_link, read_merged, read_published, 
 from crdtsync.hub.relay import stale
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
+from crdtsync.hub.relay.grants import Grants
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.rules.subsets.graph import Name, Reach
 from crdtsync.hub.store import state
@@ -87,7 +88,7 @@ class Links:
     def __init__(self, hub: State, system: str, copy: SiteCopy, refusals: Refusals, audiences: Audiences) -> None:
         self._hub, self._system, self._copy, self._refusals, self._audiences = hub, system, copy, refusals, audiences
         self.layouts: Mapping[str, EntityLinks] = {}
-        self.stale = stale.StaleRows(hub, system)
+        self.stale, self.grants = stale.StaleRows(hub, system), Grants(hub, system, copy.store)
         self._refused: dict[LinkName, _Offer] = {}
 
     def own(self, entity: str) -> dict[str, LinkInfo]:
@@ -97,8 +98,12 @@ class Links:
     def may_change(self, entity: str, key: str) -> bool:
         """Return whether the site holds the record, or no record has this key."""
         name = Row(False, state.merged_prefix(entity) + key)
-        holds = is_live(name.read(self._copy.store)) and not self.is_hidden(entity, key)
+        holds = self._was_given(entity, key) and not self.is_hidden(entity, key)
         return holds or not is_live(name.read(self._hub))
+
+    def _was_given(self, entity: str, key: str) -> bool:
+        copy = Row(False, state.merged_prefix(entity) + key).read(self._copy.store)
+        return is_live(copy) or self.grants.valid(entity, key) is not None
 
     def is_hidden(self, entity: str, key: str) -> bool:
         """Return whether the site has only a stale row of a record outside its subset."""
@@ -196,7 +201,7 @@ class Links:
     def _is_about_record(self, entity: str, prefix: str, key: str) -> bool:
         """Return whether a deletion concerns the record with that key, rather than a row that was refused."""
         if self.is_refused(prefix, key):
-            return is_live(Row(False, state.merged_prefix(entity) + key).read(self._copy.store))
+            return self._was_given(entity, key)
         return self.may_change(entity, key)
 
     def _reach(self, entity: str, key: str, theirs: Link, ours: Link) -> Reach:

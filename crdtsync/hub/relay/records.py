@@ -8,7 +8,8 @@ A record that leaves the subset stays in the site's bucket until the site has re
 3. The record, its links and its values in the log leave the site's bucket.  The office keeps the site's link, which has
    that site's share of each counter, and gives it back if the record returns.
 
-A deleted record has no values, and stays.
+A deleted record has no values, and stays.  So does, for a while, a record that a restored office finds at a site only
+by its grant.  The office's records are too old to say whose it is, until the recovery has decided them.
 """
 
 from __future__ import annotations
@@ -20,9 +21,10 @@ from typing import NamedTuple
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.duplicates import forward_key
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_link, read_merged, read_published
+from crdtsync.hub.records.stored import read_creator, read_link, read_merged, read_published
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.recovery.restored_hub import why_records_may_be_old
 from crdtsync.hub.relay import stale, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
@@ -32,6 +34,7 @@ from crdtsync.hub.rules.subsets.graph import Name
 from crdtsync.hub.rules.subsets.rows import is_edited
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.hidden_keys import HIDDEN, Summary, hidden_name
+from crdtsync.hub.store.links.edit import NEVER
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.boundaries import Stamp
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
@@ -69,6 +72,7 @@ class Records:
         self._hub, self._system, self._copy, self._links, self._audiences = hub, system, copy, links, audiences
         self.log = ChangeLog(copy.store)
         self.needed: set[Name] = set()  # to be given although they are no members
+        self._recovered: dict[Name, None] = {}  # they stay until the recovery ends
         self.by_edit = True  # records leave because they are edited, and not because the condition has changed
 
     def give(self, entity: str, due: Mapping[str, Logged], stamp: Stamp) -> Outcome:
@@ -83,8 +87,10 @@ class Records:
                 self._lacks(entity, found, outcome)
             elif found.key in members:
                 self._put(entity, found, due[found.key], None, outcome)
+                outcome.writes |= self._grant(entity, found)
                 outcome.followed[found.key] = False
             elif not is_live(found.record):
+                outcome.writes |= self._links.grants.revoke(entity, found.key)
                 self._is_deleted(entity, found, due[found.key], outcome, is_needed=is_needed)
             elif gets:
                 self._is_outside(entity, found, due[found.key], outcome, is_needed=is_needed)
@@ -97,6 +103,13 @@ class Records:
             self.log.erase_all(entity, set(outcome.forgotten))
             self._copy.remove_large_values(outcome.large_values)
         return outcome
+
+    def end_recovery(self) -> list[Name]:
+        """Return the recovered records once the office knows again whose they are."""
+        if not self._recovered or why_records_may_be_old(self._hub):
+            return []
+        names, self._recovered = list(self._recovered), {}
+        return names
 
     def sweep(self, before: float, bytes_max: int) -> None:
         """Remove the expired pages of the site's change log, and the empty segments that its flows have read."""
@@ -127,8 +140,14 @@ class Records:
     def _lacks(self, entity: str, found: _Found, outcome: Outcome) -> None:
         """The site's new row has yet to be merged, or the office was restored."""
         outcome.followed[found.key] = has_link = any(found.links.values())
-        if found.copy is not None and not has_link:
+        if has_link:
+            return
+        if found.copy is not None:
             self._drop(entity, found, outcome)
+        elif self._links.grants.valid(entity, found.key) and why_records_may_be_old(self._hub):
+            self._recovered[entity, found.key] = None
+        else:
+            outcome.writes |= self._links.grants.revoke(entity, found.key)
 
     def _is_deleted(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
         prefix = state.merged_prefix(entity)
@@ -146,13 +165,22 @@ class Records:
     def _is_outside(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
         has_row = any(link_in(row).may_exist for row in self._taken_links(found))
         is_unmerged = self._awaits_merge(entity, found, found.copy)
-        outcome.followed[found.key] = is_needed or has_row or is_unmerged or is_live(found.copy)
+        grant = self._links.grants.valid(entity, found.key)
+        outcome.followed[found.key] = is_needed or has_row or is_unmerged or is_live(found.copy) or grant is not None
         if not outcome.followed[found.key]:
+            outcome.writes |= self._links.grants.revoke(entity, found.key)
             return
+        is_forgotten = grant is not None and not is_live(found.copy)
+        is_recovered = is_forgotten or (grant is not None and grant.is_recovered)
         leaving, released = found.leaving, self._copy.store.rows.get(f"{sites.RELEASED}{entity}/{found.key}")
-        is_due = leaving is None or is_needed or is_unmerged
+        is_due = leaving is None or is_needed or is_unmerged or is_forgotten
         if self._links.is_hidden(entity, found.key) and (is_due or has_row):
             self._put_blank(entity, found, leaving or Leaving(self._hub.clock.unique_id(), by_edit=True), outcome)
+        elif is_recovered and leaving is None and why_records_may_be_old(self._hub):
+            self._recovered[entity, found.key] = None
+            outcome.writes |= self._links.grants.issue(entity, found.key, is_recovered=True)
+            if is_unmerged or is_forgotten:
+                self._put(entity, found, logged, None, outcome)
         elif is_due:
             by_edit = self.by_edit and (is_live(found.copy) or is_edited(found.record))
             leaving = leaving or Leaving(self._hub.clock.unique_id(), by_edit)
@@ -186,6 +214,20 @@ class Records:
         )
 
     # -- writing
+
+    def _grant(self, entity: str, found: _Found) -> Writes:
+        """A site's own new row needs none, since an office that has forgotten the site's link has no record either."""
+        grants = self._links.grants
+        if self._audiences.has_all(self._system, entity):
+            return {}
+        is_own_new_row = (
+            found.record is not None
+            and read_creator(found.record) == self._system
+            and any(found.links.values())
+            and not (found.leaving or grants.valid(entity, found.key))
+            and read_merged(found.record).deleted_at == NEVER
+        )
+        return {} if is_own_new_row else grants.issue(entity, found.key)
 
     def _put_blank(self, entity: str, found: _Found, leaving: Leaving, outcome: Outcome) -> None:
         for prefix, link in ((prefix, row) for prefix, row in found.links.items() if row):
@@ -257,6 +299,7 @@ class Records:
             if (packed := row.read(self._copy.store)) is not None:
                 outcome.writes[row] = None
                 outcome.large_values.update(ids_in(packed))
+        outcome.writes |= self._links.grants.revoke(entity, found.key)
         outcome.companions += _companions(entity, found.key, found.copy)
         outcome.forgotten.append(found.key)
 

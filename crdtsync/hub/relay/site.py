@@ -11,6 +11,7 @@ from crdtsync.hub.records.members import Members
 from crdtsync.hub.relay import families
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, write
+from crdtsync.hub.relay.grants import GRANTS
 from crdtsync.hub.relay.links import LinkName, Links, link_of
 from crdtsync.hub.relay.records import Logged, Records
 from crdtsync.hub.relay.refusals import Refusals
@@ -163,14 +164,15 @@ class ServedSite:
                 elif is_by_site:
                     forged.append(row)
                 self.note((entity, key), [])
-            elif row.key.startswith((sites.LEAVING, sites.RELEASED)):
-                entity, _, key = row.key.removeprefix(sites.LEAVING).removeprefix(sites.RELEASED).partition("/")
+            elif prefix := next(filter(row.key.startswith, (sites.LEAVING, sites.RELEASED, GRANTS)), ""):
+                entity, _, key = row.key.removeprefix(prefix).partition("/")
                 self.note((entity, key), [])
             elif is_by_site:
                 self._written_rows[row] = None
             else:  # a restored office gets its own lost writes back from the site
                 self.due_rows[row] = None
         # RULE: a record in the site's bucket proves that the site may change it, so it has to be one from the office.
+        # After a restore, the office does not recognise its own writes either.  It gives those records again.
         self.copy.write(dict.fromkeys(forged))
 
     # -- to the site
@@ -183,6 +185,8 @@ class ServedSite:
         if readiness == "ready" and self._must_compare:
             self._begin_comparison()
         last = {row: self.due_rows.pop(row) for row in list(self.due_rows) if row.key.startswith(AFTER_RECORDS)}
+        for name in self.records.end_recovery():
+            self.note(name, [])
         count = self._give_rows()
         count += self._give_records(is_span_open=is_span_open) if readiness == "ready" else 0
         count += self._give_rows()  # which go with the records
@@ -292,6 +296,6 @@ def empty(hub: State, name: str, *, everything: bool) -> None:
     """Delete a site's records, logs and file, or else `everything`.  It gets them again if it returns."""
     copy = sites.copy_of(hub, name)
     records = [state.ENTITIES, state.CHANGES, state.SEGMENTS, state.CURSORS, sites.LEAVING, state.HEADS, state.PIECES]
-    for prefix in [""] if everything else [*records, sites.FILE]:
+    for prefix in [""] if everything else [*records, GRANTS, sites.FILE]:
         copy.rows.delete_all(list(copy.bucket.keys(prefix)))
     copy.logs.delete_all(list(copy.logs.bucket.keys()))

@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 from crdtsync.hub.config.renames import NAMINGS
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.stored import load_published
-from crdtsync.hub.relay import families, views
+from crdtsync.hub.relay import families, grants, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row
 from crdtsync.hub.relay.links import EntityLinks
@@ -143,6 +143,7 @@ class _Relay:
         for name in registry.keys() - joined.keys():
             if registry[name].state == "removed" and sites.copy_of(hub, name).rows.get(sites.FILE) is not None:
                 empty(hub, name, everything=False)
+                grants.revoke_all(hub, registry[name].system)
         unserved = (site for system, site in served.items() if system not in self._sites)
         new = [ServedSite(hub, site, self._audiences, self._agenda) for site in unserved]
         self._sites |= {site.system: site for site in new}
@@ -162,7 +163,6 @@ class _Relay:
         for site in self._sites.values():
             site.links.layouts, site.exchange.owners = layouts, self._owners
         self._shown_links = {prefix for each in layouts.values() for prefix in each.of_office}
-        self._audiences.later.links = {entity: each.of_office for entity, each in layouts.items()}
         self._take_tables()
         for entity in config.entities.keys() - self._cursors.keys():
             self._cursors[entity] = Cursor.at_end(pipeline.change_log, entity, 0)

@@ -8,7 +8,7 @@ from tests.lengths import long_share
 
 SEEDS = range(100, 2100)
 QUICK = (116, 118, 132, 135)
-FOUND = (9520574, 9520616, 9521724, 9530612)  # these have found faults that no other test shows
+FOUND = (9520574, 9520616, 9521724, 9530612, 9540677)  # these have found faults that no other test shows
 SHRINK_SECONDS = verdicts.shrink_seconds(120)
 
 

@@ -66,6 +66,11 @@ class Company:
         self.office = self._hub(crdtsync.hub.load(self._folder / "hub.toml"), node=self.cluster.node("office"))
         self.store = self.office.pipeline.state
 
+    def restore_office(self, backup):
+        """`backup` is from `cluster.backup`.  The office's hub is left stopped."""
+        self.office.stop()
+        self.cluster.restore("office", backup)
+
     def start(self, number):
         name = name_of(number)
         file = SiteDatabase(self.tills[number].url, insecure=False).own_file(name, name, site_buckets(name)[0], None)

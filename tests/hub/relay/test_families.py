@@ -12,7 +12,8 @@ DEFINITION = re.compile(r"^([A-Z_]+) = (?:\w+\.)?(?:ROOT|FOR_OFFICE) \+ ", re.MU
 NOT_LISTED = {
     "other code of the relay writes or reads them": """e/ changes/ segments/ changes-renamed/ open-spans/ span-pulses/
         invited/ invited/leaving/ invited/released/ invited/rules/ invited/owners/ invited/served/ invited/relaying
-        invited/dangling/ invited/stale/ invited/released-id/""",
+        invited/dangling/ invited/stale/ invited/released-id/ invited/grants/ invited/grant-secrets/
+        invited/revoked-grants/""",
     "only the office uses them": """found/ held-levels/ duplicate-answers/ lost/ concurrent/ policies/ converted/
         departures/ shared/ copies/heads/ copies/pages/ counter-log/compared counter-log/noted/ invited/former/
         inventory/file seen-tables/ alerts/early alerts/causes/ alerts/given-up/""",
