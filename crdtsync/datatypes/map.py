@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
+from crdtsync.datatypes import races
 from crdtsync.rows.keys import MAP, Place
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import FIELD, Txn, Verb, first_live, remove_below
@@ -29,11 +30,6 @@ def delete_field(txn: Txn, place: Place, field: bytes) -> None:
     remove(txn, place, field)
 
 
-def clear(txn: Txn, place: Place, nothing: None) -> None:
-    """Remove everything in all fields (observed-remove)."""
-    remove_below(txn, place.prefix)
-
-
 def by_field(rows: Sequence[Row], skip: int) -> Iterator[tuple[bytes, list[Row], int]]:
     """Group the rows of a map by field. Yields (field, its rows, offset of the type byte in their row keys)."""
     for field, below in groupby(rows, lambda row: row[0][skip : row[0].index(0, skip)]):
@@ -43,5 +39,5 @@ def by_field(rows: Sequence[Row], skip: int) -> Iterator[tuple[bytes, list[Row],
 VERBS = (
     REMOVE := Verb("map.remove", remove, FIELD, writes=False, bulk=True),
     DELETE_FIELD := Verb("map.delete_field", delete_field, FIELD, writes=False, bulk=True),
-    CLEAR := Verb("map.clear", clear, writes=False, bulk=True),
+    CLEAR := Verb("map.clear", races.delete, writes=False, bulk=True),
 )

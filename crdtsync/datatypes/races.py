@@ -1,18 +1,30 @@
-"""Notes a program's write to a field of a hub's record that has raced with the hub's own write.
+"""Tells a hub what a program has done to a record without knowing of the hub's own write.
 
-The register keeps only the later of the two, and does not show that they were concurrent. The note lets the hub apply
-the field's merge policy instead. `hub/stages/merge/races.py` reads the notes, and deletes them.
+The record's map does not show that. A register keeps only the later of two concurrent writes, and a deletion leaves the
+fields that it has not seen. So a deletion leaves a mark, and the node at which the two sides meet writes a *note*.
+`storage/sync/races.py` finds those meetings, and `hub/stages/merge/races.py` reads the notes and deletes them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import sha256
+from typing import NamedTuple
 
 from crdtsync.datatypes import lwwregister
 from crdtsync.rows import keys, values
 from crdtsync.rows.hub_keys import HUB_RACES, entity_of
-from crdtsync.rows.txn import Txn
+from crdtsync.rows.txn import Txn, first_live, remove_below
+
+DELETED = "~deleted"  # a field that never has a value. Its tombstone says that the whole record was deleted
+
+
+class Write(NamedTuple):
+    """A write to a register in a record's map."""
+
+    path: tuple[str, ...]  # the field, and the fields of nested maps
+    ms: int
+    payload: bytes | None  # None has removed the value
 
 
 def is_hubs_field(get: Callable[[bytes], bytes | None], rowkey: bytes) -> bool:
@@ -20,17 +32,27 @@ def is_hubs_field(get: Callable[[bytes], bytes | None], rowkey: bytes) -> bool:
     if entity_of(get, rowkey) is None:
         return False
     parsed = keys.parse(rowkey)
-    return len(parsed.fields) == 1 and parsed.code == lwwregister.CODE
+    return bool(parsed.fields) and parsed.code == lwwregister.CODE
 
 
-def note(txn: Txn, rowkey: bytes, ms: int, payload: bytes | None) -> None:
-    """Note a write that was made at `ms`. A `payload` of None has removed the field.
+def delete(txn: Txn, place: keys.Place, nothing: None) -> None:
+    """Remove everything at a place. If that is a hub's record, leave the tombstone of `DELETED`."""
+    is_record = not place.fields and place.code in (b"", keys.MAP) and entity_of(txn.get, place.prefix) is not None
+    record = keys.top(place.name, keys.MAP) if is_record else None
+    if record is not None and first_live(txn, record.prefix) is not None:
+        lwwregister.write(txn, record.inside(DELETED, lwwregister.CODE), None)
+    remove_below(txn, place.prefix)
 
-    Every node gives the note of one write the same name. The value has a row of its own, so it fits any size and depth.
+
+def note(txn: Txn, record: str, writes: Sequence[Write], merged: bytes | None = None) -> None:
+    """Note one side's writes. `merged` is the encoded merged state of that side, if a hub has written there too.
+
+    Every node gives the note of the same writes the same name. Each value has a row of its own, so it fits any size and
+    depth.
     """
-    parsed = keys.parse(rowkey)
-    about = values.encode([parsed.name, parsed.fields[0], ms])
-    name = f"{HUB_RACES}{sha256(parsed.name.encode()).hexdigest()[:16]}/{sha256(about).hexdigest()[:16]}"
-    lwwregister.write(txn, keys.top(name, lwwregister.CODE), about)
-    if payload is not None:
-        lwwregister.write(txn, keys.top(f"{name}=", lwwregister.CODE), payload)
+    about = values.encode([record, [[list(each.path), each.ms, each.payload is not None] for each in writes]])
+    name = f"{HUB_RACES}{sha256(record.encode()).hexdigest()[:16]}/{sha256(about).hexdigest()[:16]}"
+    rows = {name: about, f"{name}=": merged} | {f"{name}={at}": each.payload for at, each in enumerate(writes)}
+    for row, payload in rows.items():
+        if payload is not None:
+            lwwregister.write(txn, keys.top(row, lwwregister.CODE), payload)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import Any
 
-from crdtsync.datatypes import map, orset, pncounter
+from crdtsync.datatypes import map, orset, pncounter, races
 from crdtsync.datatypes.escrow import ACTOR_BYTES
 from crdtsync.errors import InvalidValue
 from crdtsync.kernels import CELL, row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, remove_below, remove_row, size_limit
+from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, remove_row, size_limit
 
 STEP_BYTES = 128 * 1024  # approximate size of the tombstones that one step writes
 
@@ -54,7 +54,7 @@ def _step_ends(rows: list[Row]) -> set[int]:
     return ends
 
 
-DELETE = Verb("delete", lambda txn, place, _: remove_below(txn, place.prefix), writes=False, bulk=True)
+DELETE = Verb("delete", races.delete, writes=False, bulk=True)
 DELETE_STEP = Verb("delete_step", delete_step, VALUE, writes=False, bulk=True, returns=True)
 
 

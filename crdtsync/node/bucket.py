@@ -221,11 +221,17 @@ class Bucket(TypedAccessors, BulkCalls):
         way to load new records. `ignored_by` is as in `batch`. Raises the errors of both calls, and BatchMisuse inside
         a batch.
         """
+        self.checked_write_encoded(lambda: None, registers, records, ignored_by=ignored_by)
+
+    def checked_write_encoded(
+        self, check: Callable[[], None], registers: bytes, records: bytes, *, ignored_by: Iterable[Consumer] = ()
+    ) -> None:
+        """Like `write_encoded`, with a `check` as in `checked_batch`."""
         ignored_by = list(ignored_by)
-        if write_undecoded(self._local, self, self.name, registers, records, ignored_by):
+        if write_undecoded(self._local, self, self.name, registers, records, ignored_by, check):
             return
         values, encoded_records = decoded(self, registers, records)
-        with self.batch(ignored_by=ignored_by):
+        with self.checked_batch(check, ignored_by=ignored_by):
             for key, value in values.items():
                 self.lwwregister(key).set(value)
             self.update_many(encoded_records, nested=False)

@@ -8,7 +8,7 @@ ordinary batch.
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -28,7 +28,13 @@ _decode_entries = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def write_undecoded(
-    local: LocalReplica, backend: Backend, bucket: str, registers: bytes, records: bytes, ignored_by: Sequence[Consumer]
+    local: LocalReplica,
+    backend: Backend,
+    bucket: str,
+    registers: bytes,
+    records: bytes,
+    ignored_by: Sequence[Consumer],
+    check: Callable[[], None],
 ) -> bool:
     """Return whether the kernels have written all. If not, nothing is written. `backend` has the bucket's limits."""
     if (current := CURRENT.get()) is not None and current.of(local) is not None:
@@ -41,6 +47,7 @@ def write_undecoded(
         except CrdtsyncError as error:
             raise local.refused(error) from None
         if has_run := txn.run_encoded(backend, registers, records):
+            check()
             ignoring.prepare(txn)
         return has_run
 

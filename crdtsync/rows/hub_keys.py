@@ -7,14 +7,23 @@ order. So a node that has a record knows that it is one.
 from __future__ import annotations
 
 from collections.abc import Callable
+from hashlib import sha256
 
-from crdtsync.kernels import row_dead
+from crdtsync.kernels import row_dead, row_latest
+from crdtsync.rows import values
 
 # The hub's state is under this prefix in the records' bucket, and in a log bucket; see hub/store/state.py.
 HUB_PREFIX = "~hub/"
 HUB_ENTITIES = HUB_PREFIX + "links/"  # + entity: a register for each that the hub has or had
 HUB_RACES = HUB_PREFIX + "races/"  # see datatypes/races.py
-_MERGED = HUB_PREFIX.encode() + b"e/%b/m/%b\0l"
+HUB_FORMAT_ROW = HUB_PREFIX.encode() + b"format\0l"  # a bucket with a hub's records has it
+HUB_RECORD_STATES = (
+    HUB_PREFIX.encode() + b"e/",
+    HUB_PREFIX.encode() + b"e0",
+)  # the range of their merged states and links
+_MERGED = HUB_PREFIX.encode() + b"e/%b/m/%b"
+# The hub abbreviates a name that is too long, and keeps the whole one in a register; see hub/store/long_names.py.
+_ELLIPSIS, _DIGITS, _WHOLE_NAME = "…".encode(), 32, HUB_PREFIX.encode() + b"names/%b\0l"
 _LISTING = HUB_ENTITIES.encode() + b"%b\0l"
 
 
@@ -27,7 +36,13 @@ def entity_of(get: Callable[[bytes], bytes | None], rowkey: bytes) -> bytes | No
     return None if image is None or row_dead(image) else entity
 
 
-def merged_row_of(rowkey: bytes) -> bytes:
+def merged_row_of(get: Callable[[bytes], bytes | None], rowkey: bytes, key_bytes_max: int) -> bytes:
     """Return the key of the row in which the hub has the merged state of the record that a row belongs to."""
-    entity, _, key = rowkey[: rowkey.index(0)].partition(b":")
-    return _MERGED % (entity, key)
+    record = rowkey[: rowkey.index(0)]
+    if record[:-_DIGITS].endswith(_ELLIPSIS) and (image := get(_WHOLE_NAME % record[-_DIGITS:])) is not None:
+        record = values.load(whole) if (whole := row_latest(image)[3]) else record
+    name = _MERGED % tuple(record.split(b":", 1))
+    if len(name) > key_bytes_max:
+        start = name[: key_bytes_max - len(_ELLIPSIS) - _DIGITS].decode(errors="ignore").encode()
+        name = start + _ELLIPSIS + sha256(name).hexdigest()[:_DIGITS].encode()
+    return name + b"\0l"

@@ -229,8 +229,11 @@ def test_a_write_may_refer_to_a_record_that_has_yet_to_arrive(hub, systems):
     until(lambda: systems["erp"].get("1", "n") == "2")
 
 
+REQUIRED = POSITIVE.replace("n == `null` || ", "")
+
+
 def test_the_report_keeps_the_values_that_were_taken_back_until_an_erasure(hub, systems):
-    running = ready(hub(POSITIVE))
+    running = ready(hub(REQUIRED))
     store = running.pipeline.state
     running.node.map("item:1").update({"n": -2, "name": "Lamp"})
     until(lambda: "item:1" not in running.node)
@@ -244,12 +247,161 @@ def test_a_refused_new_field_does_not_spoil_later_writes(hub, systems):
     for values in {"name": "Lamp"}, {"n": -2}, {"name": "Desk"}:
         node.map("item:1").update(values)
         clock.sleep(5)
-    assert (node.get("item:1").get("n"), systems["erp"].get("1", "name")) == (None, "Desk")
+    assert (node.get("item:1"), systems["erp"].get("1", "name")) == ({"name": "Desk"}, "Desk")
 
 
 def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems):
-    text = POSITIVE.replace('name = "lww"', "name = { pii = true }")
+    text = REQUIRED.replace('name = "lww"', "name = { pii = true }")
     node = ready(hub(f'hub.pii_key = "{"A" * 43}="\n{text}')).node
     node.map("item:1").update({"n": -2, "name": "Ann"})
     clock.sleep(10)
     assert "item:1" not in node and systems["erp"].get("1") is None
+
+
+RANGE = POSITIVE.replace("fields.n", 'rules.range = "low < high"\nfields.low = "lww"\nfields.high = "lww"\nfields.n', 1)
+
+
+def test_an_invalid_value_is_taken_back_without_the_valid_ones(hub, systems):
+    systems["erp"].put("1", n=10, name="Lamp", low=1, high=2)
+    running = ready(hub(RANGE))
+    item = running.node.map("item:1")
+    for values in {"name": "Desk"}, {"low": 5, "high": 6}, {"n": -1}:
+        item.update(values)
+    clock.sleep(10)
+    assert item.value == {"n": 10, "name": "Desk", "low": 5, "high": 6}
+    assert [systems["erp"].get("1", name) for name in ("n", "name", "low", "high")] == [10, "Desk", 5, 6]
+    assert [letter["payload"] for letter in views.dead_letters(running.pipeline.state)] == [{"n": -1}]
+
+
+def test_an_invalid_value_does_not_take_the_records_creation_back(hub, systems):
+    node = ready(hub(POSITIVE)).node
+    for values in {"name": "Lamp"}, {"n": -2}:
+        node.map("item:1").update(values)
+    until(lambda: systems["erp"].get("1", "name") == "Lamp" and node.get("item:1") == {"name": "Lamp"})
+
+
+def test_values_that_break_a_rule_only_together_are_all_taken_back(hub, systems):
+    systems["erp"].put("1", n=10, name="Lamp", low=1, high=9)
+    node = ready(hub(RANGE)).node
+    node.map("item:1").update({"name": "Desk", "low": 6, "high": 5, "n": -1})
+    clock.sleep(10)
+    assert node.get("item:1") == {"n": 10, "name": "Desk", "low": 1, "high": 9}
+
+
+@pytest.fixture
+def apart(virtual_cluster, hub, systems):
+    """Runs writes, one after the other, while the program's node is cut off.  Returns the hub and the nodes."""
+
+    def run(policy, key, values, *writes, before=None, meets_at="node0"):
+        first, _, third = cluster = virtual_cluster(3)
+        systems["erp"].put(key, **values)
+        running = ready(hub(file(policy), node=first))
+        name = running.pipeline.state.names.stored_name(f"item:{key}")
+        until(lambda: name in third)
+        if before:
+            third.map(name).update(before)
+            until(lambda: all(systems["erp"].get(key, field) == value for field, value in before.items()))
+        clock.sleep(3)
+        cluster.partition(["node2"])
+        for write in writes:
+            clock.sleep(3)
+            write(third, name)
+        clock.sleep(3)
+        if meets_at != "node0":
+            cluster.partition(["node0"])
+            clock.sleep(20)
+        cluster.heal()
+        clock.sleep(30)
+        assert not any(list(node.keys(RACES)) for node in cluster)
+        return running, [node.get(name) for node in cluster]
+
+    return run
+
+
+@pytest.mark.parametrize("length", [245, 400])
+@pytest.mark.parametrize("step", [1, -1], ids=["program first", "program last"])
+def test_the_policy_decides_for_a_long_key(apart, systems, length, step):
+    key, erp = "k" * length, systems["erp"]
+    writes = [lambda node, name: node.map(name).update({"n": 8}), lambda *_: erp.put(key, n=7)]
+    _, maps = apart('"max"' if step == 1 else '"min"', key, {"n": 10}, *writes[::step])
+    assert maps == [{"n": 8 if step == 1 else 7}] * 3 and erp.get(key) and erp.get(key, "n") == maps[0]["n"]
+
+
+@pytest.mark.parametrize("meets_at", ["node0", "other nodes"])
+@pytest.mark.parametrize("step", [1, -1], ids=["program first", "program last"])
+@pytest.mark.parametrize("winner", ["store", "erp"])
+@pytest.mark.parametrize("was_nested", [False, True])
+def test_the_policy_decides_for_a_nested_map(apart, systems, was_nested, winner, step, meets_at):
+    erp, ours, theirs = systems["erp"], {"a": 8, "b": {"c": 2}}, {"a": 7, "d": 3}
+    writes = [lambda node, name: node.map(name).update({"n": ours}), lambda *_: erp.put("1", n=theirs)]
+    order = '["store", "erp"]' if winner == "store" else '["erp", "store"]'
+    before = {"n": {"a": 5, "b": {"c": 2}}} if was_nested else None
+    policy = '"lww"' if was_nested else f'{{ merge = "rank", order = {order} }}'
+    _, maps = apart(policy, "1", {"n": {"a": 1}}, *writes[::step], before=before, meets_at=meets_at)
+    value = ours if (step == -1 if was_nested else winner == "store") else theirs
+    assert maps == [{"n": value}] * 3 and erp.get("1", "n") == value
+
+
+@pytest.mark.parametrize("meets_at", ["node0", "other nodes"])
+@pytest.mark.parametrize("step", [1, -1], ids=["program first", "program last"])
+@pytest.mark.parametrize("is_cleared", [False, True], ids=["delete", "clear"])
+def test_a_deletion_that_meets_a_new_field_deletes_the_record(apart, systems, is_cleared, step, meets_at):
+    erp, values = systems["erp"], {"n": 10}
+    writes = [
+        lambda node, name: node.map(name).clear() if is_cleared else node.delete(name),
+        lambda *_: erp.put("1", **values, name="Lamp"),
+    ]
+    _, maps = apart('"lww"', "1", values, *writes[::step], meets_at=meets_at)
+    assert erp.get("1") is None and maps == [None] * 3
+
+
+def test_a_record_that_is_deleted_and_written_again_stays(apart, systems):
+    erp, values = systems["erp"], {"n": 10}
+    writes = [
+        lambda *_: erp.put("1", **values, name="Lamp"),
+        lambda node, name: node.delete(name),
+        lambda node, name: node.map(name).update(values),
+    ]
+    _, maps = apart('"lww"', "1", values, *writes)
+    assert maps == [values | {"name": "Lamp"}] * 3 and erp.get("1", "n") == 10
+
+
+@pytest.mark.parametrize("has_unsent_merge", [False, True])
+def test_the_policy_decides_for_a_program_on_a_former_hubs_node(virtual_cluster, hub, systems, has_unsent_merge):
+    first, second, _ = cluster = virtual_cluster(3)
+    text, erp = file('"max"', nodes='nodes = ["node0", "node1", "node2"]'), systems["erp"]
+    erp.put("1", n=10, name="Lamp")
+    former = ready(hub(text, node=first))
+    until(lambda: second.get("item:1") == {"n": 10, "name": "Lamp"})
+    if has_unsent_merge:
+        cluster.partition(["node0"])
+        erp.put("1", n=10, name="Desk")
+        until(lambda: first.get("item:1")["name"] == "Desk")
+    former.stop()
+    clock.sleep(3)
+    cluster.partition(["node0"])
+    first.map("item:1").update({"n": 8})
+    running = hub(text, node=second)
+    clock.sleep(3)
+    erp.put("1", n=7, name="Sofa")
+    until(lambda: second.get("item:1") == {"n": 7, "name": "Sofa"}, 200)
+    cluster.heal()
+    ends_with(8, systems, *cluster)
+    assert running.pipeline.state.bucket.get("item:1") == {"n": 8, "name": "Sofa"}
+
+
+def test_a_write_just_before_the_first_copy_stores_the_record_is_not_lost(hub, systems, monkeypatch):
+    commit, written = Committer.commit, []
+
+    def commit_after_a_write(committer, work, **options):
+        if "item" in work.entities and work.entities["item"].created_batches and not written:
+            written.append(Context().run(work.state.node.map("item:1").update, {"n": 12}))
+        commit(committer, work, **options)
+
+    monkeypatch.setattr(Committer, "commit", commit_after_a_write)
+    for key in "12":
+        systems["erp"].put(key, n=10, name="Lamp")
+    node = ready(hub(file('"lww"', nodes=""))).node
+    assert written
+    ends_with(12, systems, node)
+    assert [node.get(f"item:{key}") for key in "12"] == [{"n": 12, "name": "Lamp"}, {"n": 10, "name": "Lamp"}]

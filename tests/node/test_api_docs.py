@@ -60,6 +60,7 @@ INTERNAL = {
     "uses_expiry",
     "timed_keys",
     "checked_batch",
+    "checked_write_encoded",
     "count_unread",
 }  # called by handles and other internal components
 

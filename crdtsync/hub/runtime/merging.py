@@ -28,8 +28,9 @@ from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.stages.merge.races import RACES, races_of
+from crdtsync.hub.stages.merge.races import RACES, notes_of
 from crdtsync.hub.stages.merge.repeats import contested_counters
+from crdtsync.hub.stages.merge.service_edits import races_in
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes, idle_refresh_seconds
@@ -169,15 +170,15 @@ def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
 def _merge_races(pipeline: Pipeline) -> bool:
     """Merge the records of the next notes, and delete those.  Returns whether there were any."""
     with pipeline.lock:
-        if not (pipeline.merging and (races := list(islice(races_of(pipeline.state), BATCH_SIZE)))):
+        if not (pipeline.merging and (notes := list(islice(notes_of(pipeline.state), BATCH_SIZE)))):
             return False
         with pipeline.work() as work:
-            for entity, _, key in (race.record.partition(":") for race in races):
+            for entity, _, key in (note.record.partition(":") for note in notes if races_in(note)):
                 if entity in pipeline.mergers:
                     record = work.record(entity, key)
                     record.cause.has_races = True
                     record.touch(())
-            work.late |= dict.fromkeys(row for race in races for row in race.rows)
+            work.late |= dict.fromkeys(row for note in notes for row in note.rows)
     return True
 
 

@@ -118,7 +118,7 @@ class DatedWrite:
         verb, place, argument = operation
         if not self._clamped and self._is_superseded(verb, place, existing):
             if verb in (lwwregister.SET, RECORDS.assign) and races.is_hubs_field(self._undated.get, place.prefix):
-                races.note(self._undated, place.prefix, self.at_us // 1000, argument)
+                races.note(self._undated, place.name, [races.Write(place.fields, self.at_us // 1000, argument)])
             return False
         self._dated.least = self._least_stamp(place) if verb in REGISTER_WRITES else 0
         runner = self._local.runner(self._bucket)

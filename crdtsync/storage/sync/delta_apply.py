@@ -21,7 +21,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.equivocation import contradiction
 from crdtsync.storage.sync.leftovers import Leftovers
-from crdtsync.storage.sync.races import Clash, Races
+from crdtsync.storage.sync.races import Races
 from crdtsync.storage.sync.validate import (
     Columns,
     ValidatedChunk,
@@ -37,6 +37,7 @@ from crdtsync.storage.wal.record_types import payload_of
 
 Images = list[bytes | None]
 CONFLICTS_KEPT = 100  # recent conflicts that `status` reports
+Clash = tuple[bytes, bytes, bytes]  # a row's key, our version, and the incoming one
 
 
 class Joined(msgspec.Struct):
@@ -57,7 +58,7 @@ class DeltaApplier:
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, leftovers: Leftovers) -> None:
         self._core, self._catalog, self._identity, self.leftovers = core, catalog, identity, leftovers
         self.conflicts: deque[Conflict] = deque(maxlen=CONFLICTS_KEPT)
-        self.races = Races(core, identity, leftovers)
+        self.races = Races(core, catalog, identity, leftovers)
 
     def has_room(self) -> bool:
         """Return whether more rows may be applied before the next checkpoint."""
@@ -118,7 +119,7 @@ class DeltaApplier:
             if chunk.beyond(target) >= 0:
                 return None
             chunks = [chunk.columns(core.actors.index)]
-            return self._join_chunks(held, chunks, events, {}, 0, strict=True, received=True)
+            return self._join_chunks(held, chunks, events, {}, 0, strict=True, sender=target)
 
     def _join_staged(
         self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
@@ -127,8 +128,8 @@ class DeltaApplier:
         actors = self._core.actors
         check_no_duplicates(staged)
         held, chunks = self._catalog.ensure(bucket), map(ValidatedChunk.columns, staged, repeat(actors.index))
-        target, floor = actors.to_indexes(target), actors.to_indexes(floor)
-        return self._join_chunks(held, chunks, target, floor, stamp_floor, strict=True, received=True)
+        clock, floor = actors.to_indexes(target), actors.to_indexes(floor)
+        return self._join_chunks(held, chunks, clock, floor, stamp_floor, strict=True, sender=target)
 
     def check_versions(
         self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
@@ -164,16 +165,18 @@ class DeltaApplier:
 
     def _join_chunks(
         self, bucket: Bucket, chunks: Iterable[Columns], target: Clock, floor: Clock, stamp_floor: int, strict: bool,
-        received: bool = False,
+        sender: Clock | None = None,
     ) -> ApplyResult:  # fmt: skip
-        core = self._core
+        """`sender` is the version vector, with actor ids, of the peer from which the rows were received."""
+        core, received, chunks = self._core, sender is not None, list(chunks)
         repaired: list[Row] = []
         if bucket.damaged:
             incoming = [row for chunk in chunks for row in zip(*chunk, strict=True)]
             ordinary, repaired = self._split_repairs(bucket, incoming, target)
             chunks = [columns_of(ordinary)]
         if received and bucket.expiring and self.leftovers.are_possible(bucket):
-            self.leftovers.before_delta(bucket, chunks := list(chunks))
+            self.leftovers.before_delta(bucket, chunks)
+        raced = [] if sender is None else self.races.in_delta(bucket, chunks, sender)
         results: list[Joined] = []
         for keys, images in chunks:
             results.append(self.preview(bucket, keys, images, strict))
@@ -211,8 +214,7 @@ class DeltaApplier:
             for joined in results:
                 if joined.skewed or joined.conflicts:
                     applied.conflicts += self.report(bucket, joined)
-            if received and applied.conflicts:
-                self.races.note(bucket, [clash for joined in results for clash in joined.conflicts])
+            self.races.write(bucket, raced)
         return applied
 
     def preview(self, bucket: Bucket, keys: list[bytes], incoming: list[bytes], strict: bool = False) -> Joined:

@@ -89,7 +89,7 @@ def perform(txn, name, path, *arguments):
     elif name == "clear_values":
         mvregister.clear(txn, place(path, VALUES), None)
     elif len(path) == 1:
-        map.clear(txn, top(path[0], map.CODE), None)
+        map.CLEAR.run(txn, top(path[0], map.CODE), None)
     else:
         map.remove(txn, top(path[0], map.CODE), path[1].encode())
 

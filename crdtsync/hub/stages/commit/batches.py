@@ -16,7 +16,7 @@ from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.checks import checker_for
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
-from crdtsync.hub.stages.commit.late_writes import LateWrites, leave_out_late_writes
+from crdtsync.hub.stages.commit.late_writes import LateWrites, leave_out_late_writes, part_of, require_no_maps
 from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
 from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.stages.merge.posts import write_posts
@@ -117,7 +117,7 @@ class Committer:
                 bystanders = self._bystanders(work, batch)
                 with UNCHECKED if self._checker is None else self._checker.checking(work, batch, changes):
                     if batch and (created := batch[0].created):
-                        self._write_created(batch[0].entity, created, step, ignored_by + bystanders)
+                        self._write_created(work, batch[0].entity, created, step, ignored_by + bystanders)
                     else:
                         self._write(work, [*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
@@ -174,14 +174,18 @@ class Committer:
         for some in list(self.flow_followers.values()):
             yield from list(some.values())
 
+    def _is_disturbed(self, entity: str) -> bool:
+        """Whether a program may have written to one of the entity's maps since the unit of work began."""
+        return (follower := self.map_followers.get(entity)) is None or follower.is_disturbed
+
     def _write(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
-        followed = [part for part in parts if part.updates and not part.delete and part.entity in self.map_followers]
+        updating = [part for part in parts if (part.updates or part.removed) and not part.delete]
 
         def check() -> None:
-            leave_out_late_writes(work, [part for part in followed if self.map_followers[part.entity].is_disturbed])
+            leave_out_late_writes(work, [part for part in updating if self._is_disturbed(part.entity)])
 
         bucket = self._store.bucket
-        batch = partial(bucket.checked_batch, check) if followed else bucket.batch
+        batch = partial(bucket.checked_batch, check) if updating else bucket.batch
         while True:  # each round has fewer fields
             with suppress(LateWrites):
                 return self._write_batch(batch(ignored_by=ignored_by), parts)
@@ -201,18 +205,30 @@ class Committer:
                 if part.delete:
                     bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
                     self._update_maps([part])
+                for name in part.removed:
+                    bucket.map(f"{part.entity}:{part.keys[0]}").remove(name)
                 for name, entries in part.ledgers.items():
                     add_entries(bucket.map(f"{part.entity}:{part.keys[0]}").ledger(name), entries)
             require_current_term()  # as late as possible
         for ids in list(self._noted.values()):
             ids.update(id for row in rows.values() if row for id in ids_in(row))
 
-    def _write_created(self, entity: str, created: CreatedBatch, step: float, ignored_by: list[Consumer]) -> None:
+    def _write_created(
+        self, work: Work, entity: str, created: CreatedBatch, step: float, ignored_by: list[Consumer]
+    ) -> None:
         stamp = self._boundaries.stamp(entity, step)
         logged = self._change_log.rows_of_creations(entity, created.count, created.packed_changes(), stamp)
         registers, records = created.encoded_registers(logged), created.encoded_records()
+
+        def check() -> None:
+            if self._is_disturbed(entity):
+                require_no_maps(work, records)
+
         require_current_term()
-        self._store.bucket.write_encoded(registers, records, ignored_by=ignored_by)
+        try:
+            self._store.bucket.checked_write_encoded(check, registers, records, ignored_by=ignored_by)
+        except LateWrites:
+            self._write(work, [part_of(entity, registers, records)], ignored_by)
 
     def _update_maps(self, parts: list[Part]) -> None:
         """A dict is stored as one value.  As a nested map it would merge with the old one, and vanish when empty."""

@@ -27,20 +27,34 @@ def leave_out_late_writes(work: Work, parts: Sequence[Part]) -> None:
     """Call it under the store's lock, before the batch is applied.  Raises LateWrites."""
     found = [(part, name, fields) for part in parts for name, fields in _late_writes(work, part) if fields]
     for part, name, fields in found:
-        part.updates[name] = _without(part.updates[name], fields)
+        part.removed = set(part.removed) - fields
+        if name in part.updates:
+            part.updates[name] = _without(part.updates[name], fields)
     if found:
         raise LateWrites
 
 
+def require_no_maps(work: Work, records: bytes) -> None:
+    """Like `leave_out_late_writes`, for a page of new records in encoded form.  Write its `part_of` instead."""
+    if any(work.state.maps(list(_decode_fields(records)))):
+        raise LateWrites
+
+
+def part_of(entity: str, registers: bytes, records: bytes) -> Part:
+    """Return what the arguments of `write_encoded` would write."""
+    updates: dict[str, Updates] = {name: bytes(fields) for name, fields in _decode_fields(records).items()}
+    return Part(msgspec.msgpack.decode(registers), entity, [name.partition(":")[2] for name in updates], updates)
+
+
 def _late_writes(work: Work, part: Part) -> Iterator[tuple[str, set[str]]]:
     """Yield each map's name, with the updated fields that are neither as the hub wrote them nor as it read them."""
-    names = list(part.updates)
+    names = list(part.updates) or [f"{part.entity}:{part.keys[0]}"]
     keys = [name.partition(":")[2] for name in names]
     before = zip(work.state.maps(names), load_published(work.state, part.entity, keys), strict=True)
     for name, key, (stored, published) in zip(names, keys, before, strict=True):
         read = work.entity(part.entity).read_maps.get(key)
         present, expected = (comparable(stored, published.values), published.values) if read is None else (stored, read)
-        fields = set(field_names(part.updates[name]))
+        fields = {*field_names(part.updates.get(name, {})), *part.removed}
         if expected and not present:  # it is deleted.  A map with only these fields would say that the others are empty
             yield name, fields
         else:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from msgspec import Raw, Struct
@@ -44,6 +44,7 @@ class Part(Struct):
     has_only_moved: bool = False  # see `Record`
     echoed: dict[str, list[EchoedEdit]] = {}  # by key; see `Record`
     created: CreatedBatch | None = None  # it is a batch by itself, and has nothing else
+    removed: Collection[str] = ()  # the fields that leave the record's map
     counted: tuple[int, int] | None = None  # the bytes of its rows and the fields of its updates, if they are known
 
     def size(self) -> int:
@@ -139,6 +140,8 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     by_map: dict[str, Updates] = {record.name: updates} if updates else {}
     part = Part(rows, records.entity, [record.key], by_map, record.delete, True, _ledgers(record), record.is_renamed)
     part.has_only_moved = record.has_only_moved
+    if record.removed and not record.delete:
+        part.removed = set(record.removed).difference(updates)
     if record.echoed:
         part.echoed = {record.key: list(record.echoed.values())}
     return part

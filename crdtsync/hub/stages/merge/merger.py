@@ -147,6 +147,8 @@ class Merger:
             for name in stored.keys() & self.fields.ledgers if merged.moved else ():
                 self._ledgers.forward(work, record, name)
                 record.delete = True
+        # The store knows a hub's write to the map by the merged state in the same batch; see `races.py`.
+        record.merged_changed |= bool(merged.version and (record.updates or record.removed or record.delete))
         has_turned = not (is_undecided and merged.withdrawn and merged.exists) and self._merge_withdrawal(record)
         if merged.mirrored and record.dirty.keys() >= record.links.keys():  # its link is stored in full now
             merged.mirrored, record.merged_changed = None, True
