@@ -19,7 +19,7 @@ from crdtsync.hub.recovery.held_rows import ANSWERING, FOUND, KIND, QUESTION, RO
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.observer import is_observed
 from crdtsync.hub.recovery.open_gaps import COMPARED, OpenGap, compared_gap, note_gap, open_gap
-from crdtsync.hub.recovery.references import references_of
+from crdtsync.hub.recovery.references import schema_of
 from crdtsync.hub.recovery.relatives import Relatives
 from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.recovery.verdicts import Verdict
@@ -161,8 +161,7 @@ class HeldQuestion:
             return
         if not (held_rows.has_any(self._store, FOUND, entity) and self._is_compared(entity)):
             return
-        references = [each.field for each in references_of(self._pipeline, entity)]
-        earlier, has_decided = EarlierValues(self._store, entity), False
+        schema, earlier, has_decided = schema_of(self._pipeline, entity), EarlierValues(self._store, entity), False
         for some in chunks(self._rows.items(prefix), RECORDS_AT_ONCE):
             has_worked = False
             with self._pipeline.work() as work:
@@ -170,7 +169,7 @@ class HeldQuestion:
                     return
                 for (id, _), record in zip(some, work.records(entity, [key for _, key in some]), strict=True):
                     if (verdict := Verdict(self._pipeline, work, record)).is_ready:
-                        self._is_counted &= not verdict.decide(references, earlier)
+                        self._is_counted &= not verdict.decide(schema, earlier)
                         work.late[prefix + id], has_worked = None, True
             if has_worked:
                 has_decided = True

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.equality import equal
@@ -15,6 +15,7 @@ from crdtsync.hub.recovery import held_rows, rule
 from crdtsync.hub.recovery.case import Case
 from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.held_rows import QUESTION, Row
+from crdtsync.hub.recovery.references import Schema
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.store import state
@@ -38,18 +39,15 @@ class Verdict:
         merged = self._record.merged
         return merged.is_held or all(is_merged(merged, name, link) for name, link in self._case.links.items())
 
-    def decide(self, references: Collection[str], earlier: EarlierValues) -> bool:
-        """End the record's findings, or hold it.  Return whether that changes the question.
-
-        `references` are the fields with a foreign key.
-        """
+    def decide(self, schema: Schema, earlier: EarlierValues) -> bool:
+        """End the record's findings, or hold it.  Return whether that changes the question."""
         case, merged = self._case, self._record.merged
         if merged.erased or not (case.found or merged.is_held):
             return False
         row = case.only_outcome() if merged.is_held else rule.decide(case.row, case.sides(), case.counters)
         if row is None:
             case.note_undone(earlier)
-            return self._hold(references)
+            return self._hold(schema)
         finder = next(route.flow.system for route in case.readers if route.flow.link in case.found)
         if case.conflict is not None:
             self._record.rows[held_rows.ROWS + self._id] = None
@@ -63,7 +61,7 @@ class Verdict:
             row = self._case.with_relatives(choice, self._case.outcome(choice))
             self._release(row, RESOLUTION, f"conflict-{conflict}")
 
-    def _hold(self, references: Collection[str]) -> bool:
+    def _hold(self, schema: Schema) -> bool:
         """Store the row's conflict with its previews.  A further finding makes it new to any answer."""
         case, record, store, earlier = self._case, self._record, self._work.state, self._case.conflict
         if earlier is None:
@@ -76,11 +74,16 @@ class Verdict:
         conflict = flow_conflicts.new_row(store, case.readers[0].flow, held_rows.KIND, REASON, fates)
         now = {side.system: side.row for side in case.sides()} | {rule.HUB: case.row}
         for side in conflict["sides"]:
-            side["results"] = list(self._results(now, outcomes, side["system"]))
+            # Another system computes these again from the row that it gets, so their values are not known yet.
+            unknown = {name for name, systems in schema.computed.items() if side["system"] not in systems}
+            results = self._results(now, outcomes, side["system"])
+            side["results"] = [each for each in results if each["field"] not in unknown]
         del conflict["flow"]
         conflict |= case.likeness() | {"id": self._id, "key": record.key, "field": WHOLE_RECORD}
         conflict |= {"findings": case.finding_ids, "undone": case.undone}
-        conflict["references"] = {choice: {name: row.get(name) for name in references} for choice, row in alone.items()}
+        conflict["references"] = {
+            choice: {name: row.get(name) for name in schema.references} for choice, row in alone.items()
+        }
         record.rows[held_rows.ROWS + self._id] = conflict
         if case.is_keyless and (asked := store.rows.get(state.OPEN_CONFLICTS + store.rows.get(QUESTION, ""))):
             conflict["time"] = asked["time"]  # the question is about the whole table
