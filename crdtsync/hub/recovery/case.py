@@ -93,22 +93,24 @@ class Case:
     def _undone_in(self, side: Side, link: str, earlier: EarlierValues) -> list[str]:
         """Return all differences of a restored row but the values that its record is known never to have had.
 
-        A total says nothing about the sales in it, and a row that has gone or come back is more often the restore's.
+        A total says nothing about the sales in it.  A row that has gone or come back is the restore's too, unless it
+        has such a value and a generated key.  The restore has set the sequence back, so that row is probably a new one.
         """
         merged = self._record.merged
-        if EXISTS in side.base:
-            return sorted(side.base) if merged.version else []
-        if self._may_be_other_row(side, link):
-            return sorted(side.base.keys() & side.row.keys())
 
         def is_new(name: str) -> bool:
-            if (values := earlier.of(self._record.key, name)) is None:
+            if name in self.counters or (values := earlier.of(self._record.key, name)) is None:
                 return False
             values = [self._form(self._flows[link], name, each) for each in values]
-            is_known = bool(values) or merged.time_of(name) <= max(merged.time_of(EXISTS), INITIAL)
-            return is_known and not any(equal(side.row[name], each) for each in values)
+            is_unchanged = merged.exists and merged.time_of(name) <= max(merged.time_of(EXISTS), INITIAL)
+            return (bool(values) or is_unchanged) and not any(equal(side.row[name], each) for each in values)
 
-        return sorted(name for name in side.base.keys() & side.row.keys() if name in self.counters or not is_new(name))
+        if EXISTS in side.base:
+            has_new_value = any(map(is_new, fields_of(side.row)))
+            is_other_row = has_new_value and has_generated_key(self._work.state, self._flows[link])
+            return sorted(side.base) if merged.version and not is_other_row else []
+        changed = sorted(side.base.keys() & side.row.keys())
+        return changed if self._may_be_other_row(side, link) else [name for name in changed if not is_new(name)]
 
     def _may_be_other_row(self, side: Side, link: str) -> bool:
         """A restore sets a sequence back, so a new row can have a lost one's id.  Only a local id tells them apart."""

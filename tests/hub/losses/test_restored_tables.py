@@ -83,3 +83,26 @@ def test_merge_mixes_no_new_row_with_the_lost_one_whose_id_it_has(site):
     site.answer("merge")
     site.wait(5)
     assert rows(erp) == rows(copy) == [(1, "Torch", 100), (2, "Desk", 90)]
+
+
+@pytest.mark.parametrize("as_dump", [False, True])
+def test_merge_keeps_a_new_row_that_has_the_id_of_a_deleted_one(site, as_dump):
+    schema = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, quantity INTEGER)"
+    erp, copy = site.database("erp", schema), site.database("copy", schema)
+    execute(erp, "INSERT INTO items VALUES (1, 'Lamp', 100), (2, 'Rug', 5)")
+    site.start(flow("erp") + flow("copy"), entities=COUNTED)
+    site.wait(3)
+    backup = erp.back_up()
+    insert(site, erp, (3, "Desk", 90))
+    execute(erp, "UPDATE items SET name = 'Carpet', quantity = 4 WHERE id = 2")
+    site.wait(5)
+    execute(erp, "DELETE FROM items WHERE id > 1")
+    site.wait(5)
+    site.stop()
+    erp.restore(backup, as_dump=as_dump)
+    execute(erp, "INSERT INTO items (name, quantity) VALUES ('Chair', 7)")
+    site.start(flow("erp") + flow("copy"), entities=COUNTED)
+    site.wait(5)
+    site.answer("merge")
+    site.wait(5)
+    assert rows(erp) == rows(copy) == [(1, "Lamp", 100), (3, "Chair", 7)]
