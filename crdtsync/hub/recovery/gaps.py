@@ -97,11 +97,10 @@ class Gaps:
                     self._store.rows.delete(self._scan_key)
                     self._scanned_at = 0
 
-    def note(self, gap: Gap, *, is_backfilled: bool, read_until: float, whole_until: float = 0) -> None:
+    def note(self, gap: Gap, *, is_backfilled: bool, read_until: float) -> None:
         """Call it before the position after the gap is stored.
 
         `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
-        `whole_until`: when it last had nothing left to read, in any table.
         """
         if gap.kind == "failover" and self._scanned_at:  # the connector knows only how far the stream has read
             gap = Gap(MAY_LACK_SCANNED, "restored", gap.resource)
@@ -111,8 +110,6 @@ class Gaps:
                 self._moves.note_gap()
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)
-        # Other gaps, as after a migration or a cascade, can have begun long before they are reported.
-        is_noticed_at_once = gap.kind == "lost" and (gap.is_replaced or not gap.resource)
         for flow in self._flows_of(gap.resource):
             if not flow.outbound and gap.kind in ("restored", "failover"):
                 self._store.rows.put(state.WENT_BACK + flow.name, self._clock.time())
@@ -128,7 +125,6 @@ class Gaps:
                     is_replaced=gap.is_replaced,
                     is_log_whole=gap.is_log_whole,
                     is_only_of_table=bool(gap.resource),
-                    whole_until=whole_until if is_noticed_at_once else 0,
                 )
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)

@@ -43,7 +43,6 @@ class OpenGap(Struct):
     is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
     lost_at: float = 0  # when the hub last heard that the log has lost changes
     lacks_mark: bool = False  # the system has come back without any mark, so its backup may precede the first start
-    whole_until: float = 0  # the log had shown every change from before this time, if that is known
     is_older_dump: bool = False  # `rollbacks.py` suspects that the load has been one
     offer: Allowance | None = None  # then what an answer with `always` allows
     former_keys: dict[str, str] = {}  # by the key of a new row that waits for an answer, that of a missing one like it
@@ -93,7 +92,6 @@ def note_gap(
     is_only_of_table: bool = False,
     lacks_mark: bool = False,
     state_time: float = 0,
-    whole_until: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
     earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), lacks_base=False, is_log_whole=True)
@@ -110,7 +108,6 @@ def note_gap(
     gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
     gap.state_time = earlier.state_time or state_time
-    gap.whole_until = min(earlier.whole_until, whole_until) if earlier.kinds else whole_until
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 

@@ -22,19 +22,9 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.open_gaps import OpenGap, is_compared, open_gap
 from crdtsync.hub.store.links import assumptions, corrections, gaps, observation, pending_writes
-from crdtsync.hub.store.links.edit import (
-    ACCUMULATING,
-    EXISTS,
-    NEVER,
-    UNKNOWN,
-    Snapshot,
-    Version,
-    is_dated,
-    time_of,
-)
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, UNKNOWN, Snapshot, Version, is_dated, time_of
 from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 
 
@@ -73,10 +63,6 @@ class Recovery:
         is_unread = not (gap.is_log_whole or self._is_compared)
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
         self._is_unseen |= gap.lacks_base and arrival.origin.kind == "scan"
-        echoed = [each.seen for each in link.written.values()] if self._is_unseen else []
-        self._received_until = max(echoed, default=NEVER)  # the time of the last edit that it had got before the gap
-        self._shown_at = max(map(time_of, link.edits.values()), default=NEVER) if self._is_unseen else NEVER
-        self._unshown = set(link.versions)  # the fields that the row's last own edit may not have shown then
         self._is_new_row = not link.known.get(EXISTS)
         self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
         self._hidden: set[str] = set()
@@ -187,9 +173,8 @@ class Recovery:
         if self._is_delivered(name):
             self._take({name: link.pending[name]})
         is_side = self._policy(name) == "ledger"
-        agrees = equal(value, merged.values.get(name, UNKNOWN)) and time_of(link.edits.get(name)) <= merged.time_of(
-            name
-        )
+        is_merged = time_of(link.edits.get(name)) <= merged.time_of(name)
+        agrees = is_merged and equal(value, merged.values.get(name, UNKNOWN))
         if agrees and name in self._hidden and self._is_written(name) and not is_side:
             assumptions.assume_form(link, name, value, value, merged.time_of(name))
             self._take({name: value})
@@ -208,25 +193,4 @@ class Recovery:
             elif self._is_compared or self._policy(name) in (*ACCUMULATING, "fww"):
                 continue
             elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
-                self._note_unsent_predecessor(name)
                 corrections.mark(link, name, Basis.FOUND)
-
-    def _note_unsent_predecessor(self, name: str) -> None:
-        """Let an edit follow one that was not sent since it repeated the row's value, if that one preceded the gap.
-
-        It did if the log was still whole after it, if a later edit had arrived by then, or if an edit of the row or a
-        comparison has shown the value since.
-        """
-        edit, merged = self._link.edits[name], self._record.merged
-        if edit.after >= merged.time_of(name) or not equal(edit.old, merged.values.get(name)):
-            return
-        is_shown_later = name not in self._unshown and merged.time_of(name) < self._shown_at
-        is_before_gap = merged.time_of(name) < self._gap.whole_until
-        is_before_gap |= merged.time_of(name) <= max(self._received_until, self._last_compared_at())
-        if is_shown_later or is_before_gap:
-            corrections.date_edit(self._link, name, edit.time, after=merged.time_of(name))
-
-    def _last_compared_at(self) -> float:
-        """Return when the last pass before the gap ended."""
-        report = verifications.load_report(self._work.state, self._route.flow.name, self._route.fingerprint)
-        return report.finished if report and report.finished and report.finished < self._gap.since else NEVER

@@ -397,8 +397,8 @@ def test_the_first_of_two_echoes_that_a_restored_hub_has_yet_to_read_is_no_edit(
     assert rows(erp) == rows(branch) == [("1", undelivered or "Torch", 10), ("2", "Desk", 90)]
 
 
-def test_a_missed_edit_of_a_new_copy_is_asked_about_if_the_original_was_inserted_again(site, pair):
-    """The branch has the hub's first insert, and has seen nothing of the second."""
+def test_a_missed_edit_of_a_new_copy_counts_if_the_original_was_inserted_again_as_it_was(site, pair):
+    """Only the branch differs from what both sides last had."""
     erp, branch = pair
     desk = ("2", "Desk", 90)
     site.time.may_step = lambda task: not task.name.startswith("stream/branch")
@@ -413,5 +413,5 @@ def test_a_missed_edit_of_a_new_copy_is_asked_about_if_the_original_was_inserted
     site.wait(1)
     site.time.may_step = lambda task: True
     site.wait(20)
-    assert (rows(erp), rows(branch)) == ([LAMP, desk], [LAMP, ("2", "Table", 90)])
-    assert "cannot order" in str(site.status())
+    assert rows(erp) == rows(branch) == [LAMP, ("2", "Table", 90)]
+    assert not site.status()

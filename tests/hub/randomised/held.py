@@ -92,7 +92,7 @@ class HeldRows:
         if any(distance(site)):
             self.inexact += [(entity, tag) for tag in sorted(tags)]
         side = commands.system_of(trial, site)
-        if truth and side in deleting and "hub" not in deleting:
+        if len(rows_in(site)) < len(truth) and side in deleting and "hub" not in deleting:
             return "hub"  # a restore has taken the row from the only site that had it
         return side
 

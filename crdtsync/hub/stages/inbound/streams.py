@@ -74,7 +74,6 @@ class PageReader:
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
         self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
-        self._whole_until = 0.0  # the same, as of the last page behind which not even a gap could be waiting
         self._warned_at = 0.0
         self._is_behind = False  # the last page has reported a backlog
         self._calm_at = -math.inf  # when the stream last had no reason to look.  A backlog's age counts from then
@@ -319,9 +318,7 @@ class PageReader:
         self._hold.note_gap()
         for gap in gaps:
             is_backfilled = page.rescan and self._backfills.can_scan
-            self._intake.gaps.note(
-                gap, is_backfilled=is_backfilled, read_until=self.read_until, whole_until=self._whole_until
-            )
+            self._intake.gaps.note(gap, is_backfilled=is_backfilled, read_until=self.read_until)
         for route in self._intake.routes if page.rescan else ():
             flow = route.flow
             is_affected = any(not gap.resource or flow.resource in ("", gap.resource) for gap in gaps)
@@ -357,8 +354,6 @@ class PageReader:
         self.read_until = read_until
         if self._transactions is not None:
             self._ahead.note_page(read_until)
-        if page.backlog is not None and not (page.backlog.size or self._backfills.blocked):
-            self._whole_until = read_until
         worker.details["read_until"] = self.read_until
         worker.context.progress.streams.advance(self._system, self.read_until)
 
