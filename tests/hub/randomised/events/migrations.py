@@ -47,6 +47,7 @@ def add_column(trial, dice):
                 return
             trial.claim(("table", table.name))
         trial.claim(("column", table.name, column.name))
+        trial.questions.note_migration(table)
         definition = dialects.column_definition(table.add(column), trial.source.kind)
         trial.migrate([f"ALTER TABLE {quoted(table.name)} ADD {definition}"])
 
