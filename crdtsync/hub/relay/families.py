@@ -76,7 +76,7 @@ FAMILIES = [
         claims/ claimed/ withheld/ surveys/ subsets/ renames/notices/ renames/office/positions/
         renames/office/receipts/ counter-log/pages/ counter-log/unfinished/ counter-log/receipts/*/
         inventory/systems/ inventory/objects/
-        inventory/own-rows/ inventory/retained/ discarded/ withdrawn/ ids/*/assigned/ emptied-at-sites/""",
+        inventory/own-rows/ inventory/retained/ discarded/ withdrawn/ ids/*/assigned/""",
         "names", "owner",
     ),
     *_families(

@@ -19,6 +19,7 @@ database: `schema/tables/` repeats the changes in the copies.
 | `holds`         | the tables that wait, and the copies that have yet to follow                 |
 | `column_notes`  | the changed columns, for the edits that a copy has made before it followed   |
 | `keyless_copies` | holds a copy without a key that has dropped a column                        |
+| `early_counters` | holds a site's table that has a counter's column again before its model does |
 | `shared_keys`   | holds a table in which the flow's key is not unique                          |
 | `lost_keys`     | the foreign keys that one database has given up, and another still has       |
 | `tracker`       | stores what a look has found, and screens the rows that are read             |

@@ -29,7 +29,7 @@ class Hold(Struct, frozen=True):
     condition: str  # its name
     table: str
     advice: str  # what a person can do
-    lost_fields: tuple[str, ...] = ()  # see `keyless_copies.py`
+    lost_fields: tuple[str, ...] = ()  # see `keyless_copies.py` and `early_counters.py`
 
     @property
     def reason(self) -> Reason:

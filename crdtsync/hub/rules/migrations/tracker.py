@@ -35,6 +35,7 @@ from crdtsync.hub.rules.migrations.changes import (
 )
 from crdtsync.hub.rules.migrations.column_notes import ColumnNote, editing_copies, notes_about, store_note
 from crdtsync.hub.rules.migrations.documents import as_kept
+from crdtsync.hub.rules.migrations.early_counters import EarlyCounters
 from crdtsync.hub.rules.migrations.emptied_columns import EmptiedColumns, InPartition
 from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Loss, Question, load_holds, store_holds
 from crdtsync.hub.rules.migrations.keyless_copies import KeylessCopies
@@ -125,7 +126,7 @@ class Tracker:
         self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
         self.noted_at: dict[str, float] = {}  # by entity, the time of its last `ColumnNote`
         self.has_looked = False  # and has stored what it has found
-        self._keyless_copies = KeylessCopies(config, store)
+        self._awaiting_models = KeylessCopies(config, store), EarlyCounters(config, store)
         self.keys = SystemKeys(config, self._reader, system)
 
     # -- for the stream
@@ -143,7 +144,8 @@ class Tracker:
 
     def is_look_due(self) -> bool:
         """Return whether a person has answered since the last look or is to be asked now, or a hold can end."""
-        if self.held and any(self._keyless_copies.has_ended(self.held.get(each.name), each) for each in self._flows):
+        held = ((self.held[flow.name], flow) for flow in self._flows if flow.name in self.held)
+        if self.held and any(rule.has_ended(*each) for each in held for rule in self._awaiting_models):
             return True
         awaits_index = any(each.condition == conditions.SHARED_KEY.name for each in self.held.values())
         if awaits_index and self._store.clock.monotonic() > self._looked_at + INDEX_SECONDS:
@@ -469,7 +471,8 @@ class Tracker:
                 look.notes += notes_about(changes, old, new, flow, naming, self._store)
             earlier = look.holds.held.get(flow.entity)
             hold = self._hold_for_new_copy(earlier, flow, changes, new)
-            hold = hold or self._keyless_copies.hold_after(earlier, flow, changes, look.now[new.name])
+            for rule in self._awaiting_models:
+                hold = hold or rule.hold_after(earlier, flow, changes, look.now[new.name])
             if hold := outcomes.hold_after(earlier, old, new, flow, naming) or hold:
                 look.held[flow.entity] = hold
         for change in changes:

@@ -3,6 +3,8 @@
 Each database makes that migration at its own time.  Only the first of them empties the counter, or the second would
 discard the changes since.  So the returns of a column are numbered, and the store has the last that has emptied it.
 Every link forgets its value, and `edits/openings.py` takes the next one as the column's opening.
+
+An invited site empties none, and waits for the office; see `rules/migrations/early_counters.py`.
 """
 
 from __future__ import annotations
@@ -22,7 +24,6 @@ from crdtsync.hub.store.links.link import Link
 
 # + entity/digest of the field: the number of a return, whether it has emptied all records, and else the last key
 EMPTIED = state.ROOT + "emptied-counters/"
-AT_SITES = state.ROOT + "emptied-at-sites/"  # + system/, and then the same.  An invited site has only some records
 
 
 class ReturnedCounter:
@@ -31,14 +32,8 @@ class ReturnedCounter:
     def __init__(self, pipeline: Pipeline, route: Route, name: str, model_adapted: int) -> None:
         """`model_adapted` is the number of the last return to which the links of the flow's model are adapted."""
         self._pipeline, self._flow, self._name = pipeline, route.flow, name
-        config, counter = pipeline.config, f"{route.flow.entity}/{state.digest(name)}"
-        self._key = f"{AT_SITES}{config.site}/{counter}" if config.site else EMPTIED + counter
-        self._at_sites = {  # by the prefix of their links
-            pipeline.routes[flow.name].link_prefix: tuple(row)
-            for flow in config.flows_about(route.flow.entity)
-            if flow.inbound and (row := pipeline.state.rows.get(f"{AT_SITES}{flow.system}/{counter}"))
-        }
-        self._number = self._number_of_return(model_adapted)
+        self._key = f"{EMPTIED}{route.flow.entity}/{state.digest(name)}"
+        self._number = 0 if pipeline.config.site else self._number_of_return(model_adapted)
 
     def adapt(self, work: Work, record: Record, link: Link) -> None:
         """Call it in the order of the records' keys."""
@@ -46,9 +41,7 @@ class ReturnedCounter:
         if self._name not in link.edits:
             corrections.take_edit(link, self._name, Edit(BLANK, None, None, NEVER))
         if (progress := (self._number, False, record.key)) > self._progress():
-            ahead = (prefix for prefix, reached in self._at_sites.items() if reached >= progress)
-            if not any(work.link(record, prefix).exists for prefix in ahead):
-                self._empty(work, record, link)
+            self._empty(work, record, link)
             work.late[self._key] = progress
 
     def finish(self) -> None:

@@ -297,6 +297,13 @@ LOST_COLUMN = _define(
     None,
     Phase.NEEDS_PERSON,
 )
+EARLY_COUNTER = _define(
+    "early counter",
+    "A site has added a counter's column to {subject} again, and the office has yet to do so.",
+    Awaited.PERSON,
+    None,
+    Phase.NEEDS_PERSON,
+)
 
 # -- among the flows into one database
 
