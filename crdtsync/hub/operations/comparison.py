@@ -376,8 +376,13 @@ class Comparison:
         return self.side.route.link_prefix in mismatch.merged.stand_ins
 
     def _in_place(self, keys: list[str]) -> list[str]:
-        """A row that the hub is moving can be under either key, and is not recognised under the new one yet."""
+        """Return the keys of the records whose rows the listing would have shown.
+
+        A row that the hub is moving can be under either key, and is not recognised under the new one yet.  A record
+        whose key still has another row cannot have arrived, and a deletion under that key would be the other's.
+        """
         places = Places(Work(self._store), self.side.route)
+        keys = [key for key in keys if places.system_key(key) is not None]
         in_place = [key for key in keys if not ((old := places.get(key).location) and places.get(old).move)]
         self.unjudged += len(keys) - len(in_place)
         present = self._renamed_with_rows(places, in_place)

@@ -126,3 +126,24 @@ def test_a_restored_hub_does_not_take_a_cascade_for_an_update_that_sets_a_refere
     setting, trace = Setting.parse("shared-plain,set-null,unseen-12,restored-hub-one-log,between"), []
     check(run_on_sqlite(setting, [pair for pair in pairs_of(setting) if str(pair) == operations], trace.append))
     assert not [line for line in trace if "'entity': 'parts'" in line]
+
+
+def test_a_new_row_whose_key_is_still_taken_does_not_make_the_other_row_seem_deleted(site, pair):
+    """The branch has lost its log and an answer, and is compared before the desk has left its key there."""
+    erp, branch = pair
+    calls = []
+
+    def lose_log(call):
+        if call.server is branch and call.commits and not calls:
+            calls.append(call)
+            branch.lose_log()
+            raise Unavailable("The connection was lost.")
+
+    site.network.after_call = lose_log
+    execute(erp, "UPDATE items SET id = '5' WHERE id = '1'")
+    site.until(lambda: calls)
+    execute(erp, "UPDATE items SET id = '4' WHERE id = '2'")
+    execute(erp, "INSERT INTO items VALUES ('2', 'Rug', 5)")
+    site.wait(15)
+    assert rows(erp) == rows(branch) == [("2", "Rug", 5), ("4", "Desk", 20), ("5", "Lamp", 10)]
+    assert (site.conflicts(), site.status()) == ([], [])
