@@ -150,7 +150,7 @@ class Case:
         row: Snapshot = {EXISTS: link.exists}
         for name, value in self._without_levels(fields_of(link.known | link.pending)).items() if link.exists else ():
             is_written = writer is not None and writer.mapper.sends(name) and not merged.open_conflict(name)
-            if (is_written or name in changed) and counts(policies.get(name), value):
+            if (is_written or name in changed or EXISTS in base) and counts(policies.get(name), value):
                 row[name] = self._form(route.flow, name, moved(value, amounts[name], 0) if name in amounts else value)
         base = {name: value if name == EXISTS else self._form(route.flow, name, value) for name, value in base.items()}
         is_outside = has_subset and not (self.conflict and route.flow.system in self.conflict["within"])

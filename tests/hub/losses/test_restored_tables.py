@@ -106,3 +106,17 @@ def test_merge_keeps_a_new_row_that_has_the_id_of_a_deleted_one(site, as_dump):
     site.answer("merge")
     site.wait(5)
     assert rows(erp) == rows(copy) == [(1, "Lamp", 100), (3, "Chair", 7)]
+
+
+def test_a_row_that_an_answer_brings_back_keeps_its_nulls(site):
+    schema = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, price INTEGER DEFAULT 7)"
+    erp, copy = site.database("erp", schema), site.database("copy", schema)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', NULL)")
+    site.start(flow("erp", "in") + flow("copy", "out"))
+    backup = erp.back_up()
+    execute(erp, "DELETE FROM items WHERE id = '2'")
+    site.wait(5)
+    erp.restore(backup)
+    site.answer("erp")
+    site.wait(5)
+    assert rows(copy) == [LAMP, ("2", "Desk", None)]
