@@ -147,3 +147,22 @@ def test_a_new_row_whose_key_is_still_taken_does_not_make_the_other_row_seem_del
     site.wait(15)
     assert rows(erp) == rows(branch) == [("2", "Rug", 5), ("4", "Desk", 20), ("5", "Lamp", 10)]
     assert (site.conflicts(), site.status()) == ([], [])
+
+
+def test_a_lost_log_after_the_hubs_swap_holds_up_no_other_log(site, pair):
+    """The comparison waits for the ERP's log, which waits until the hub knows where the branch's rows are."""
+    erp, branch = pair
+    calls = []
+
+    def lose_log(call):
+        if call.server is branch and call.commits and not calls:
+            calls.append(call)
+            execute(branch, "UPDATE items SET price = 11 WHERE name = 'Lamp'")
+            branch.lose_log()
+            execute(erp, "INSERT INTO items VALUES ('3', 'Rug', 5)")
+            execute(erp, "UPDATE items SET id = '4' WHERE id = '3'")
+
+    site.network.after_call = lose_log
+    swap_keys(erp)
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [("1", "Desk", 20), ("2", "Lamp", 11), ("4", "Rug", 5)]

@@ -29,7 +29,7 @@ class NumberedMoves:
     """All flows into one database share it."""
 
     def __init__(self, pipeline: Pipeline, system: str, source: Source, routes: Sequence[Route]) -> None:
-        self._pipeline, self._source, self._routes = pipeline, source, routes
+        self._pipeline, self._system, self._source, self._routes = pipeline, system, source, routes
         self._stored = SentMoves(pipeline.state, system)
         # Any other is that of a node which was cut off, and this one has gone on from the places without its moves.
         self._own = self._stored.number
@@ -70,7 +70,7 @@ class NumberedMoves:
             if number != self._stored.number:
                 return
             if number != self._own:
-                self._stored.end()
+                self._close()
             self._known_at = self._source.unread_moment()
 
     def end_if_read(self) -> bool:
@@ -84,8 +84,14 @@ class NumberedMoves:
                 return False
             for route in self._routes:
                 self._end(route, self._stored.unshown(route))
-            self._stored.end()
+            self._close()
         return True
+
+    def _close(self) -> None:
+        """Let the other logs go on at once.  The next delivery may wait for a comparison, which needs those logs."""
+        self._stored.end()
+        if self._pipeline.unread_moves.is_about(self._system):
+            self._pipeline.unread_moves.end()
 
     def _end(self, route: Route, new_keys: Mapping[str, str]) -> None:
         is_committed, clock = self._stored.is_committed, self._pipeline.clock
