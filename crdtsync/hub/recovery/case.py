@@ -149,6 +149,8 @@ class Case:
                 return None
         row: Snapshot = {EXISTS: link.exists}
         for name, value in self._without_levels(fields_of(link.known | link.pending)).items() if link.exists else ():
+            if name not in base and name not in self.counters and _is_stray(link, name):
+                continue
             is_written = writer is not None and writer.mapper.sends(name) and not merged.open_conflict(name)
             if (is_written or name in changed or EXISTS in base) and counts(policies.get(name), value):
                 row[name] = self._form(route.flow, name, moved(value, amounts[name], 0) if name in amounts else value)
@@ -301,3 +303,11 @@ class Case:
         changed = {name: each for name, each in fields_of(kept).items() if not equal(each, self.row.get(name))}
         amounts = {name: moved(0, self.row.get(name), changed.pop(name)) for name in self.counters & changed.keys()}
         return {"missing_like": sorted(missing), "new_like": sorted(new), "changes": [changed, amounts]}
+
+
+def _is_stray(link: Link, name: str) -> bool:
+    """Return whether a row has got a value that was meant for the row which had its key just before."""
+    written, edit = link.written.get(name), link.edits.get(name)
+    if written is None or name in link.pending:
+        return False
+    return not (equal(link.known[name], written.stored) or (edit is not None and equal(link.known[name], edit.value)))

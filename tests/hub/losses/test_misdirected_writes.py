@@ -143,3 +143,21 @@ def test_an_equal_row_keeps_what_is_not_synced(tmp_path, hub, way, unsynced):
     clock.sleep(10)
     assert branch.run(query) == [(1, "S2")]
     assert erp.run("SELECT * FROM items") == [(1, "Lamp", 10)]
+
+
+def test_an_answer_does_not_adopt_a_write_that_has_met_the_held_row(site):
+    erp, branch = site.database("erp", TABLE), site.database("branch", TABLE)
+    execute(erp, "INSERT INTO items VALUES (1, 'Lamp', 10), (2, 'Desk', 10)")
+    site.start(flows := flow("erp") + flow("branch"))
+    backup = site.cluster.backup("a")
+    execute(erp, "INSERT INTO items VALUES (3, 'Rug', 5)")  # its delivery shows the hub that it was restored
+    site.wait(3)
+    site.kill("a")
+    execute(erp, "UPDATE items SET name = 'Table' WHERE id = 2")
+    site.cluster.restore("a", backup)
+    site.start(flows)
+    assert site.question()["held"] == {"items": 1}
+    deliver_after_unread(site, renumbering("swapped"), "UPDATE items SET price = 11 WHERE id = 1")
+    site.answer("branch")
+    site.wait(8)
+    assert rows(erp) == rows(branch) == [(1, "Desk", 10), (2, "Lamp", 11), (3, "Rug", 5)]
