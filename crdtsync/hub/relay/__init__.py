@@ -17,7 +17,7 @@ between the hub's buckets and each site's, and the store replicates a site's buc
 | `site`      | makes one exchange with one site                                              |
 | `copy`      | reads and writes a site's buckets                                             |
 | `audiences` | says which sites should hold a record                                         |
-| `dangling`  | notes a site's references to missing rows, which must not fetch them later    |
+| `dangling`  | notes a site's references to missing rows, and bars those for later rows      |
 | `grants`    | signs that a site was given a record, which a restored office has forgotten   |
 | `links`     | takes a site's links, or refuses them                                         |
 | `records`   | gives a site its records and their changes, and takes away those that leave   |

@@ -209,14 +209,22 @@ class Audiences:
         """Return what it would add if the site gave these values to a record of an entity that `is_linked`."""
         return self._group_of[system].reach(system, entity, key, values)
 
-    def lift_bars(self, system: str, entity: str, key: str) -> list[Name]:
-        """The site has the row, so it may refer to it.  Returns the records that this moves."""
-        group, moved = self._group_of[system], list[Name]()
+    def lift_bars(self, system: str, entity: str, key: str) -> Iterator[tuple[Name, Sites]]:
+        """The site has the row, so it may refer to it.  Yields the records that this moves, with their sites."""
+        group = self._group_of[system]
         for address in (each for each in group.graph.addresses_of(entity, key) if self.dangling.has(system, each)):
             self.dangling.remove(system, address)
             for child, names in grouped(group.graph.rows_referring_to(address), lambda name: name[0]).items():
-                moved += self.update(child, [name[1] for name in names])
-        return moved
+                yield from self.update(child, [name[1] for name in names]).items()
+
+    def barred_pairs(self) -> dict[str, list[tuple[Name, Name]]]:
+        """Return by site its rows whose missing parents have appeared, each with that parent."""
+        found: dict[str, list[tuple[Name, Name]]] = {}
+        for group in self._groups.values():
+            for system, child, parent in chain.from_iterable(map(group.graph.barred_pairs, self.dangling)):
+                if system in group.rules:
+                    found.setdefault(system, []).append((child, parent))
+        return found
 
     def sites_of(self, entity: str, key: str) -> Sites:
         groups = (group for group in self._groups.values() if entity in group.shape.joins)

@@ -1,12 +1,16 @@
 """Stores the addresses to which a site has referred while no row had them.
 
-Such a reference is taken, since many applications write 0 for "none".  But it must not fetch the row that another site
-enters under that address later.  So it is *barred* until the site has that row for another reason.
+Such a reference is taken, since many applications write 0 for "none".  But it must not connect the site's row with one
+that gets the address later.  So it is *barred* until the site has that row for another reason:
+
+- The site does not get that row, and its own row does not follow that one to another site.
+- Another site's new row with the address is refused, as under a key that is taken.
+- The office's own cannot be refused, so the status names the row that refers to it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.rules.subsets.graph import Node, Sites
@@ -25,6 +29,9 @@ class Dangling:
 
     def __bool__(self) -> bool:
         return bool(self._sites)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._sites)
 
     def has(self, system: str, address: str) -> bool:
         return system in self._sites.get(address, ())
@@ -45,4 +52,6 @@ class Dangling:
         if node is None or not (noted := [name for name, _ in node.references if name in self._sites]):
             return node
         authors = {winner.system for winner in read_merged(record).winners.values()}
-        return node._replace(bars=tuple((name, site) for name in noted for site in sorted(self._sites[name] & authors)))
+        bars = tuple((name, site) for name in noted for site in sorted(self._sites[name] & authors))
+        barred = {name for name, _ in bars}
+        return node._replace(bars=bars, references=[(e, follows and e not in barred) for e, follows in node.references])

@@ -1,8 +1,8 @@
 """Takes a site's links into the hub's bucket, unless they change or would fetch records that the site does not hold.
 
 A refused link stays in the site's bucket, and so does its row in the site's database.  It is judged again when the site
-changes it, and when a record that was in its way enters the site's subset.  The rows that refer to a refused new row
-wait with it.  A refused edit is dropped if its row leaves the site.
+changes it, when a record that was in its way enters the site's subset, and now and then.  The rows that refer to a
+refused new row wait with it.  A refused edit is dropped if its row leaves the site.
 """
 
 from __future__ import annotations
@@ -37,6 +37,10 @@ FOREIGN_RELATIVE = REFUSAL + (
     "office."
 )
 REFUSED_PARENT = REFUSAL + "it refers to a row that the office has refused. Correct that row at {site} first."
+ATTACHED = (
+    "{site} has made {entity}:{key} refer to a row that did not exist, and a row outside its subset has that key now. "
+    "Correct the reference. If it is right, delete {entity}:{key}, and enter it again at the office."
+)
 NO_REACH = Reach(set(), set(), set(), set())
 
 LinkName = tuple[str, str, str]  # an entity, the prefix of its links' rows, and a key
@@ -90,6 +94,7 @@ class Links:
         self.layouts: Mapping[str, EntityLinks] = {}
         self.stale, self.grants = stale.StaleRows(hub, system), Grants(hub, system, copy.store)
         self._refused: dict[LinkName, _Offer] = {}
+        self._attached: Name | None = None  # that the status names
 
     def own(self, entity: str) -> dict[str, LinkInfo]:
         """Return the site's links of an entity, by their prefix."""
@@ -126,6 +131,19 @@ class Links:
 
     def is_refused(self, prefix: str, key: str) -> bool:
         return self._refusals.has(prefix + key)
+
+    @property
+    def refused(self) -> Collection[LinkName]:
+        return self._refused.keys()
+
+    def report_attached(self, barred: Iterable[tuple[Name, Name]]) -> None:
+        """Name the first of the site's rows whose missing parents have appeared elsewhere; see `dangling.py`."""
+        name = min((child for child, parent in barred if not self._may_reach(*parent)), default=None)
+        if name != self._attached or name is None:
+            self._refusals.remove(ATTACHED)
+        if name is not None:
+            self._refusals.add(ATTACHED, ATTACHED.format(site=self._copy.name, entity=name[0], key=name[1]))
+        self._attached = name
 
     def waiting_for(self, records: Collection[Name]) -> list[LinkName]:
         """Return the refused links that any of these records is in the way of."""

@@ -30,7 +30,7 @@ from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
 from crdtsync.hub.relay.links import Links, is_live, link_in
 from crdtsync.hub.rules.ids.equal_ids import drawn_prefix
-from crdtsync.hub.rules.subsets.graph import Name
+from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.rules.subsets.rows import is_edited
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.hidden_keys import HIDDEN, Summary, hidden_name
@@ -119,9 +119,9 @@ class Records:
             if not any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers):
                 self.log.drop_if_empty(entity, segment, end)
 
-    def lift_bars(self, names: Iterable[Name]) -> list[Name]:
+    def lift_bars(self, names: Iterable[Name]) -> list[tuple[Name, Sites]]:
         """Let the site refer to those of the records whose rows it has.  Returns the records that this moves."""
-        moved, audiences = [], self._audiences
+        moved, audiences = list[tuple[Name, Sites]](), self._audiences
         for entity, key in names if audiences.dangling else ():
             links = (link_in(Row(False, prefix + key).read(self._hub)) for prefix in self._links.own(entity))
             if audiences.is_linked(self._system, entity) and any(link.may_exist for link in links):

@@ -49,6 +49,7 @@ class Agenda:
         self.news = Signal()
         self.sites: dict[str, None] = {}  # that may have work, in the order of their turns
         self.followers: dict[Name, Sites] = {}  # the sites that need the changes of a record outside their subsets
+        self.moves: dict[Name, Sites] = {}  # that an exchange has caused, which may concern other sites
 
     def follow(self, name: Name, system: str, *, is_followed: bool) -> None:
         if is_followed:
@@ -150,6 +151,11 @@ class ServedSite:
         self.copy.commit()
         return len(links) + len(rows)
 
+    def review(self, barred: list[tuple[Name, Name]]) -> None:
+        """Look again at what rests on other sites' rows, whose changes it does not get."""
+        self._written_links |= dict.fromkeys(Row(False, prefix + key) for _, prefix, key in self.links.refused)
+        self.links.report_attached(barred)
+
     def _take_links(self, names: list[LinkName]) -> None:
         for entity, _, key in self.links.take(names):
             self.note((entity, key), [])
@@ -210,8 +216,9 @@ class ServedSite:
 
     def _give_records(self, *, is_span_open: bool) -> int:
         self._take_links(self.links.waiting_for(self.due_records))
-        for name in self.records.lift_bars(islice(self.due_records, RECORDS_AT_ONCE)):
+        for name, systems in self.records.lift_bars(islice(self.due_records, RECORDS_AT_ONCE)):
             self.note(name, [])
+            self._agenda.moves.setdefault(name, set()).update(systems)
         due = {name: self.due_records.pop(name) for name in list(islice(self.due_records, RECORDS_AT_ONCE))}
         now = self._hub.clock.time()
         stamp = Stamp(self._span.began if self._span else now, now)

@@ -183,6 +183,8 @@ class _Relay:
         self._note_changes()
         if (moves := self._audiences.read_on()) is not None:
             self._note_records(moves, {})
+        self._note_records(self._agenda.moves, {})
+        self._agenda.moves = {}
         may_give, is_span_open = self._may_give(worker), next(self._hub.bucket.keys(OPEN), None) is not None
         room, turns = ROWS_AT_ONCE, self._agenda.sites
         for system in list(turns):
@@ -195,7 +197,7 @@ class _Relay:
                 turns[system] = None
             if room <= 0:
                 return True
-        return moves is not None
+        return moves is not None or bool(self._agenda.moves)
 
     def _exchange(self, site: ServedSite, *, may_give: bool, is_span_open: bool) -> int:
         """Return the number of rows.  A site whose rows cannot be read must not hold up the others."""
@@ -214,10 +216,13 @@ class _Relay:
         return count
 
     def _sweep(self) -> None:
-        """Apply the retention of the change log to the sites' logs, and move their consumers on."""
+        """Apply the retention of the change log to the sites' logs, review their refusals, and move consumers on."""
         keep, clock = self._pipeline.config.hub.retention, self._hub.clock
         self._sweep_at = clock.monotonic() + max(min(keep.changes / 10, SWEEP_SECONDS), LOOK_SECONDS)
+        barred = self._audiences.barred_pairs()
         for site in self._sites.values():
+            if self._audiences.readiness(site.system) == "ready":
+                site.review(barred.get(site.system, []))
             site.records.sweep(clock.time() - keep.changes, keep.changes_bytes_max)
             site.note_writes()  # its consumers remember each write that they ignore until they are read
 

@@ -106,12 +106,51 @@ def test_a_reference_to_a_missing_row_does_not_fetch_the_row_that_takes_the_key_
     clock.sleep(3)
     company.office.stop()
     company.start_office()
-    company.tills[2].run("INSERT INTO customer VALUES ('c9', 2, 'secret-9@', 0)")
+    company.erp.run("INSERT INTO customer VALUES ('c9', 2, 'secret-9@', 0)")
     company.has(0, VISITS, [("v", "c9")])
     clock.sleep(3)
     assert "secret-9@" not in all_rows(company, 1)
     company.erp.run("INSERT INTO visit VALUES ('w', 1, 'c9')")
     company.has(1, CUSTOMERS, [("c1", 0), ("c9", 0)])
+
+
+@long
+@pytest.mark.parametrize("child", ["visit VALUES ('x', 1, 'c9')", "sale VALUES ('x', 'c9', '')"])
+def test_another_branch_cannot_take_the_key_of_a_missing_parent_until_the_reference_is_corrected(company, child):
+    company.tills[1].run(UNCHECKED, f"INSERT INTO {child}")
+    clock.sleep(3)
+    company.tills[2].run("INSERT INTO customer VALUES ('c9', 2, '', 0)")
+    assert "branch2 has made to customer:c9" in refusal(company)
+    assert company.erp.rows(CUSTOMERS) == [("c1", 0), ("c2", 0)]
+    company.tills[1].run(f"UPDATE {child.split()[0]} SET customer = 'c1'")
+    company.has(0, CUSTOMERS, [("c1", 0), ("c2", 0), ("c9", 0)], seconds=120)
+    await_health(company)
+
+
+@long
+@pytest.mark.parametrize("is_right", [False, True])
+def test_a_row_does_not_follow_a_parent_that_the_office_enters_later_for_another_branch(company, is_right):
+    company.tills[1].run(UNCHECKED, "INSERT INTO sale VALUES ('x', 'c9', 'private note')")
+    clock.sleep(3)
+    company.erp.run("INSERT INTO customer VALUES ('c9', 2, 'secret-9@', 0)")
+    until(lambda: "branch1 has made sale:x refer to a row" in " ".join(company.warnings()), 120, every=5)
+    assert company.tills[1].rows(SALES) == [("x",)] and "private note" not in all_rows(company, 2)
+    if is_right:
+        company.erp.run("DELETE FROM sale", "INSERT INTO sale VALUES ('x', 'c9', 'private note')")
+    else:
+        company.tills[1].run("UPDATE sale SET customer = 'c1'")
+    until(lambda: not company.warnings(), 120, every=5, what=company.warnings)
+    assert [till.rows(SALES) for till in company.tills.values()] == ([[], [("x",)]] if is_right else [[("x",)], []])
+    assert "secret-9@" not in all_rows(company, 1)
+
+
+@long
+def test_a_row_follows_a_parent_that_its_own_branch_enters_later_for_another(company):
+    company.tills[1].run(UNCHECKED, "INSERT INTO sale VALUES ('x', 'c9', '')")
+    clock.sleep(3)
+    company.tills[1].run("INSERT INTO customer VALUES ('c9', 2, '', 0)")
+    company.has(2, SALES, [("x",)])
+    company.has(1, SALES, [])
 
 
 @long

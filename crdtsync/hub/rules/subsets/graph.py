@@ -29,6 +29,7 @@ SCHEMA = f"""
     CREATE TABLE reference (child INT, name TEXT, follows INT, PRIMARY KEY (child, name, follows)) WITHOUT ROWID;
     CREATE INDEX children ON reference (name, follows);
     CREATE TABLE bar (child INT, name TEXT, site TEXT, PRIMARY KEY (child, name, site)) WITHOUT ROWID;
+    CREATE INDEX bars ON bar (name);
     CREATE VIEW needed AS SELECT child AS start, parent AS end, {BARRED} FROM reference CROSS JOIN address USING (name);
     CREATE VIEW needing AS
         SELECT parent AS start, child AS end, {BARRED} FROM address CROSS JOIN reference USING (name);
@@ -67,7 +68,9 @@ class Reach(NamedTuple):
     addresses: set[str]
     references: set[str]
     dangling: set[str]  # those of the references that lead to no row
-    rows: set[Name]  # the new parents, the rows that have the addresses already, and those that would newly follow
+    rows: set[
+        Name
+    ]  # the new parents, and the rows that have the addresses, would newly follow, or are barred from them
 
 
 class Graph:
@@ -101,6 +104,12 @@ class Graph:
         query = "SELECT DISTINCT entity, key FROM reference CROSS JOIN node ON id = child WHERE name = ?"
         return self._run(query, (address,)).fetchall()
 
+    def barred_pairs(self, address: str) -> list[tuple[str, Name, Name]]:
+        """Return each site with a child and a parent that only a bar on this address keeps apart."""
+        query = """SELECT site, c.entity, c.key, p.entity, p.key FROM address CROSS JOIN bar USING (name)
+            CROSS JOIN node AS c ON c.id = child CROSS JOIN node AS p ON p.id = parent WHERE name = ?"""
+        return [(row[0], row[1:3], row[3:]) for row in self._run(query, (address,))]
+
     def reach(self, site: str, entity: str, key: str, node: Node) -> Reach:
         """Return what it would add if this site gave a row that state.  It changes nothing."""
         (id,) = self._run("SELECT id FROM node WHERE entity = ? AND key = ?", (entity, key)).fetchone() or (None,)
@@ -116,6 +125,10 @@ class Graph:
         is_adopted = may_be_own and not self._run(query, (id, site)).fetchone()
         for address in node.addresses if is_adopted else addresses:
             rows.update(self._run(FOLLOWERS, (address,)))
+        for address in addresses:
+            rows.update(
+                self._run("SELECT entity, key FROM bar CROSS JOIN node ON id = child WHERE name = ?", (address,))
+            )
         return Reach(addresses, references, {name for name in references if not named[name]}, rows - {(entity, key)})
 
     def update(self, entity: str, nodes: Mapping[str, Node | None]) -> dict[Name, Sites]:
