@@ -21,6 +21,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows, rule
 from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.held_rows import Row, open_finding
+from crdtsync.hub.recovery.open_gaps import compared_gap
 from crdtsync.hub.recovery.proofs import key_fields
 from crdtsync.hub.recovery.rule import Change, Side
 from crdtsync.hub.rules.storage_classes import has_other_class
@@ -87,8 +88,17 @@ class Case:
     def note_undone(self, earlier: EarlierValues) -> None:
         if self.conflict is None or self.conflict["findings"] != self.finding_ids:
             links = {route.flow.system: route.flow.link for route in self.readers if route.flow.link in self.found}
-            sides = (side for side in self._as_held[0] if side.knows_base and side.system in links)
-            self.undone = {side.system: self._undone_in(side, links[side.system], earlier) for side in sides}
+            self.undone = {
+                side.system: self._undone_in(side, link, earlier) if side.knows_base else self._outdated_in(side, link)
+                for side in self._as_held[0]
+                if (link := links.get(side.system))
+            }
+
+    def _outdated_in(self, side: Side, link: str) -> list[str]:
+        """A row of a record that was deleted after the hub's backup is probably a copy that the hub has forgotten."""
+        gap, merged = compared_gap(self._work.state, self._flows[link].name), self._record.merged
+        is_deleted_since = gap is not None and not merged.exists and 0 < gap.state_time < merged.deleted_at
+        return [EXISTS] if is_deleted_since and side.row[EXISTS] else []
 
     def _undone_in(self, side: Side, link: str, earlier: EarlierValues) -> list[str]:
         """Return all differences of a restored row but the values that its record is known never to have had.
