@@ -360,7 +360,8 @@ class CanMirror(Capability, Protocol):
         """Within it, foreign keys neither refuse nor cascade.  Enter it outside a `transaction`.
 
         Unique indexes and checks stay on, and none is deferred.  With `checks_references`, each `transaction` raises
-        BrokenReference in place of its commit if `write` has left a row without its parent.
+        BrokenReference in place of its commit if `write` has left a row without its parent, or has taken
+        a value from the parent of a row that no flow writes.  Ask for the `mirror_obstacle` first.
         """
 
     def rewrite(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
@@ -377,11 +378,11 @@ class CanMirror(Capability, Protocol):
         It waits for a transaction that has done the same.  The result is empty if the role may not store a note.
         """
 
-    def mirror_obstacle(self, flows: Sequence[Flow]) -> str:
+    def mirror_obstacle(self, flows: Sequence[Flow], *, checks_references: bool = False) -> str:
         """Why these flows cannot be written `without_foreign_keys`, and what to do.  It changes nothing.
 
         Call it outside a `transaction`.  While the schema stays as it is, it takes one small query.  With no flows, it
-        names only a missing privilege.
+        names only a missing privilege.  With `checks_references`, a table that no flow writes is no obstacle.
         """
 
     def columns_without_parents(self, flow: Flow) -> list[str]:

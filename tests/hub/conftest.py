@@ -31,7 +31,7 @@ FOLDERS_OF_SEEDS = ("careless", "cases", "randomised")  # their tests are long e
 @pytest.fixture
 def in_order(monkeypatch):
     """Have every database written in the order of its foreign keys, as if the hub's role could not turn them off."""
-    monkeypatch.setattr(SqlConnector, "mirror_obstacle", lambda *_: "Foreign keys cannot be turned off.")
+    monkeypatch.setattr(SqlConnector, "mirror_obstacle", lambda *_, **__: "Foreign keys cannot be turned off.")
     monkeypatch.setattr("crdtsync.hub.operations.check.foreign_key_problems", lambda *_: ())  # which would say so
 
 

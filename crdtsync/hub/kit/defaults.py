@@ -169,7 +169,7 @@ class Defaults:
     def swap_note(self, flow: Flow, text: str) -> str:
         return ""
 
-    def mirror_obstacle(self, flows: Sequence[Flow]) -> str:
+    def mirror_obstacle(self, flows: Sequence[Flow], *, checks_references: bool = False) -> str:
         return ""
 
     def columns_without_parents(self, flow: Flow) -> list[str]:

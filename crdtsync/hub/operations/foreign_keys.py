@@ -15,6 +15,11 @@ from crdtsync.hub.connector import Connector, Problem
 from crdtsync.hub.kit.catalogue import ForeignKey
 from crdtsync.hub.spec import Flow, HubConfig
 
+KEPT_ON = (
+    "The hub cannot always turn foreign keys off here. A transaction that changes a key, or gives a referenced value "
+    "to another row, can then be refused, and waits as a dead letter."
+)
+
 
 def foreign_key_problems(config: HubConfig, connector: Connector) -> Iterator[Problem]:
     """Raises Unavailable."""
@@ -28,6 +33,8 @@ def foreign_key_problems(config: HubConfig, connector: Connector) -> Iterator[Pr
     has_keys = bool(keys) or any(flow.schema == "whole" and flow.foreign_keys for flow in flows)
     if privilege := connector.mirror_obstacle([]):
         yield Problem(privilege, warning=not has_keys)  # it also lets a transaction swap keys in one step
+    elif has_keys and (obstacle := connector.mirror_obstacle(flows)):
+        yield Problem(f"{KEPT_ON} {obstacle}", warning=True)
     for child, key, parent in keys:
         if key.on_update != "CASCADE" and (reason := mirrors.written_apart([parent, child])):
             yield Problem(

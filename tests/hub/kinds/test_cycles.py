@@ -101,7 +101,9 @@ def test_rows_that_need_each_other_arrive_and_go(database, connect, first, secon
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
 def test_a_pair_that_is_refused_leaves_no_half_and_holds_up_no_other(database, connect, kind, monkeypatch):
     """A mirror would write the employee, whose shop alone is refused."""
-    monkeypatch.setattr(SqlConnector, "mirror_obstacle", lambda _, flows: "A table keeps them on." if flows else "")
+    monkeypatch.setattr(
+        SqlConnector, "mirror_obstacle", lambda _, flows, **__: "A table keeps them on." if flows else ""
+    )
     source, target = database("sqlite"), database(kind)
     create(source)
     open_shops(source, ("A", "Ida"))

@@ -109,6 +109,51 @@ def test_the_children_of_such_a_copy_may_hold_their_parents_key_in_their_own(pai
     assert len(pair.transactions()) == 1
 
 
+def add_table_without_flow(pair, reference, value):
+    pair.run(f"CREATE TABLE notes (head text REFERENCES {reference}); INSERT INTO notes VALUES ('{value}')", pair.copy)
+    pair.wait(10)
+
+
+@pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+@pytest.mark.parametrize("story", KEY_STORIES)
+def test_a_table_without_a_flow_does_not_keep_other_parents_from_getting_new_keys(pair, story, two_way):
+    pair.connect(BY_KEY, BY_KEY_ROWS, two_way=two_way)
+    add_table_without_flow(pair, "heads", "3")
+    run(pair, *KEY_STORIES[story])
+    assert rows(pair.copy, "notes") == [("3",)]
+
+
+@pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+@pytest.mark.parametrize("story", STORIES)
+def test_a_table_without_a_flow_does_not_keep_other_values_from_changing_hands(pair, story, two_way):
+    pair.connect(tables("ON DELETE CASCADE"), ROWS, two_way=two_way)
+    add_table_without_flow(pair, "heads (code)", "C")
+    run(pair, *STORIES[story], code("C", "C"))
+    assert rows(pair.copy, "notes") == [("C",)]
+
+
+@pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+@pytest.mark.parametrize(("column", "first", "second"), [("id", "1", "2"), ("code", "A", "B")])
+def test_a_row_of_a_table_without_a_flow_follows_its_parent_through_a_swap(pair, column, first, second, two_way):
+    pair.connect({"heads": HEADS}, ROWS.partition(";")[0], two_way=two_way)
+    add_table_without_flow(pair, f"heads ({column}) ON UPDATE CASCADE", first)
+    steps = (first, "9"), (second, first), ("9", second)
+    run(pair, *(f"UPDATE heads SET {column} = '{new}' WHERE {column} = '{old}'" for old, new in steps))
+    assert rows(pair.copy, "notes") == [(second,)]
+
+
+@pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+def test_a_row_of_a_table_without_a_flow_holds_its_parents_key_until_it_is_out_of_the_way(pair, two_way):
+    pair.connect(BY_KEY, BY_KEY_ROWS, two_way=two_way)
+    add_table_without_flow(pair, "heads", "2")
+    pair.run(";".join(KEY_STORIES["a key changes"]))
+    pair.until(lambda: "heads:4" in pair.refused())
+    assert ("2", "B") in rows(pair.copy, "heads") and "The table notes" in str(pair.letters())
+    pair.run("UPDATE notes SET head = '3'", pair.copy)
+    pair.wait(120)
+    pair.agree()
+
+
 @pytest.mark.usefixtures("no_mirror")
 def test_a_row_of_the_copys_own_keeps_its_parent_from_getting_a_new_key(pair):
     pair.connect(BY_KEY, BY_KEY_ROWS, two_way=False)

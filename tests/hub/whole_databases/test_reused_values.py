@@ -187,7 +187,7 @@ def test_changes_that_no_order_gets_through_are_held_with_advice_that_works(
     running.stop()
     source.run(*story)
     with monkeypatch.context() as patch:
-        patch.setattr(SqlConnector, "mirror_obstacle", lambda *_: "Grant the privilege.")
+        patch.setattr(SqlConnector, "mirror_obstacle", lambda *_, **__: "Grant the privilege.")
         running = hub(running.pipeline.config)
         until(lambda: rows(running, state.DEAD_LETTERS), 30)
         clock.sleep(10)

@@ -135,8 +135,10 @@ class DatabaseConnector(MemoryConnector[Database], SQLite):
         """A server takes a mark at any time.  SQLite's rule would look at the real age of the working directory."""
         return False
 
-    def mirror_obstacle(self, flows: Sequence[Flow]) -> str:
-        return super().mirror_obstacle(flows) if self.server.allows_mirror else "Foreign keys cannot be turned off."
+    def mirror_obstacle(self, flows: Sequence[Flow], *, checks_references: bool = False) -> str:
+        if not self.server.allows_mirror:
+            return "Foreign keys cannot be turned off."
+        return super().mirror_obstacle(flows, checks_references=checks_references)
 
     def _mirror_version(self) -> object:
         return self.catalogue().schema_version()

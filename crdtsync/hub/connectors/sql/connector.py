@@ -15,7 +15,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import flow_notes, table_modes
 from crdtsync.hub.connectors.sql.cascade import Cascade, Reached, acting_keys, referring_rows
 from crdtsync.hub.connectors.sql.dialect import Row, SqlRows, Unreadable
-from crdtsync.hub.connectors.sql.mirrors import Link, link_obstacle, running_triggers
+from crdtsync.hub.connectors.sql.mirrors import Link, Obstacles, link_obstacles, running_triggers
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.connectors.sql.put_back import Content, PutBack
 from crdtsync.hub.connectors.sql.references import ReferenceChecks, columns_without_parents
@@ -46,7 +46,8 @@ class SqlConnector(Connector, CanLookUp, CanMirror):
     _has_foreign_keys = True  # outside `without_foreign_keys`
     _checks_references = False  # within it
     _references: ReferenceChecks | None = None  # within `_checking_references`
-    _obstacle: tuple[object, float, str] = (None, 0.0, "")  # for which version it holds, until when, and its text
+    _obstacles = Obstacles()
+    _obstacles_hold: tuple[object, float] = (None, 0.0)  # for which version, and until when
 
     @classmethod
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:
@@ -144,8 +145,12 @@ class SqlConnector(Connector, CanLookUp, CanMirror):
         if not is_wanted:
             yield
             return
+        is_all_written = not (self._checks_references and self._obstacles.unchecked)
+        written = (
+            None if is_all_written else {each.resource for each in self.flows if each.outbound and not each.dry_run}
+        )
         try:
-            with closing(ReferenceChecks(self.whole_rows(), self._find)) as self._references:
+            with closing(ReferenceChecks(self.whole_rows(), self._find, written)) as self._references:
                 yield
                 self._references.check()
         finally:
@@ -160,16 +165,17 @@ class SqlConnector(Connector, CanLookUp, CanMirror):
         ):
             yield
 
-    def mirror_obstacle(self, flows: Sequence[Flow]) -> str:
+    def mirror_obstacle(self, flows: Sequence[Flow], *, checks_references: bool = False) -> str:
         version, now = (self._mirror_version(), [flow.name for flow in flows]), self.clock.monotonic()
-        known_version, until, obstacle = self._obstacle
-        if version != known_version or (obstacle and now >= until):
-            written = {flow.resource for flow in flows}
-            if not (obstacle := self._own_obstacle(flows)) and flows:
+        known_version, until = self._obstacles_hold
+        if version != known_version or (self._obstacles.unchecked and now >= until):
+            written, own = {flow.resource for flow in flows}, self._own_obstacle(flows)
+            obstacles = Obstacles(own, own)
+            if flows and not own:
                 running = running_triggers(self.triggers().read(written), written)
-                obstacle = link_obstacle(self._links(written), running, written)
-            self._obstacle = version, now + OBSTACLE_SECONDS, obstacle
-        return obstacle
+                obstacles = link_obstacles(self._links(written), running, written)
+            self._obstacles, self._obstacles_hold = obstacles, (version, now + OBSTACLE_SECONDS)
+        return self._obstacles.checked if checks_references else self._obstacles.unchecked
 
     def columns_without_parents(self, flow: Flow) -> list[str]:
         return columns_without_parents(self.whole_rows(), flow.resource)

@@ -30,15 +30,28 @@ def running_triggers(triggers: Iterable[Trigger], written: Collection[str]) -> l
         tables |= reached
 
 
-def link_obstacle(links: Sequence[Link], running: Sequence[Trigger], written: Collection[str]) -> str:
+class Obstacles(NamedTuple):
+    """Why foreign keys cannot be turned off.  Each is empty if they can."""
+
+    unchecked: str = ""  # for a mirror, which checks no reference
+    checked: str = ""  # even if the references are checked before each commit
+
+
+def link_obstacles(links: Sequence[Link], running: Sequence[Trigger], written: Collection[str]) -> Obstacles:
     """Foreign keys are off for all that happens in the hub's transactions, and not only for the tables of its flows."""
     links = sorted(link for link in links if not link.child.rpartition(".")[2].startswith(OWN_PREFIXES))
+    of_triggers = _trigger_obstacle(links, running, written)
     for child, parent in links:
         if parent in written and child not in written:
-            return (
+            return Obstacles(
                 f"The table {child} has a foreign key to {parent}, and no flow writes it, so its rows could lose "
-                f"their parents. Drop that foreign key, or give {child} a flow."
+                f"their parents. Drop that foreign key, or give {child} a flow.",
+                of_triggers,
             )
+    return Obstacles(of_triggers, of_triggers)
+
+
+def _trigger_obstacle(links: Sequence[Link], running: Sequence[Trigger], written: Collection[str]) -> str:
     for trigger in running:
         emptied = {change.table for change in trigger.changes if change.event == "DELETE"}
         for child, parent in links:

@@ -37,6 +37,7 @@ class CheckedGrouping(Grouping):
     _failures = 0  # of transactions with moves, in a row
     _ordered_until = 0.0
     _wants_numbers = False
+    _has_obstacle = False  # it is known that foreign keys cannot be turned off
 
     def prepare_turn(self) -> None:
         super().prepare_turn()
@@ -68,8 +69,9 @@ class CheckedGrouping(Grouping):
         self._pipeline.follow_renames()
         self._moves, work = {}, Work(self._pipeline.state)
         placed = {each: each.mover for each in dues if each.mover and Places(work, each.route).any}
-        self._wants_numbers = bool(placed) and not self._numbers.are_stored
-        if not placed or self._clock.monotonic() < self._ordered_until or not self._can_move_along(placed, dues):
+        self._wants_numbers = bool(placed) and not (self._has_obstacle or self._numbers.are_stored)
+        is_ordered = self._has_obstacle or self._clock.monotonic() < self._ordered_until
+        if not placed or is_ordered or not self._can_move_along(placed, dues):
             return super()._renaming(dues)
         if not self._is_between or self.has_met_open_span:
             return []
@@ -168,8 +170,7 @@ class CheckedGrouping(Grouping):
 
     def sets_aside(self, batch: Batch) -> bool:
         """Nothing overtakes a row that has yet to move, so the rows move apart if the batch waits for another."""
-        assert isinstance(batch, CheckedTransaction)
-        if not batch.moves:
+        if not (isinstance(batch, CheckedTransaction) and batch.moves):
             return super().sets_aside(batch)
         # The moves themselves have then ended the overtaking, which can go on once they are made.
         is_in_way = self._overtaking and batch.giving_way and self._overtaking.has_waited_again(batch.giving_way)
@@ -180,8 +181,7 @@ class CheckedGrouping(Grouping):
         return True
 
     def note_written(self, batch: Batch) -> None:
-        assert isinstance(batch, CheckedTransaction)
-        if batch.moves:
+        if isinstance(batch, CheckedTransaction) and batch.moves:
             self._failures, self._moving = 0, None
             self._numbers.moves.note_committed()
             with self._pipeline.lock:

@@ -64,6 +64,7 @@ class CheckedTransaction(Transaction):
             obstacle = connector().mirror_obstacle(self.flows)
             for part in self.parts.values():
                 part.delivery.failures.obstacle = obstacle
+            obstacle = obstacle and connector().mirror_obstacle(self.flows, checks_references=True)
             if not obstacle and self._commit_unchecked(connector()):
                 return
         if self.moves:

@@ -12,5 +12,5 @@ references, so no order of writes has to be found, and its cascades arrive as ch
 | `erasures`      | keeps the row of an erased record while other rows refer to it           |
 | `transaction`   | writes the parts of a transaction in turn, and commits once              |
 
-`config/mirrors.py` lists the copies that cannot be mirrors.  They are written by `ordered/`.
+`config/mirrors.py` lists the copies that cannot be mirrors.  They are written by `checked/` and `ordered/`.
 """

@@ -12,6 +12,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.policies import UNDO
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Piece
+from crdtsync.hub.stages.outbound.checked.grouping import CheckedGrouping
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.mirror.moves import Moves
@@ -19,7 +20,6 @@ from crdtsync.hub.stages.outbound.mirror.switching import begin_mirror, end_mirr
 from crdtsync.hub.stages.outbound.mirror.transaction import Changes, MirrorTransaction
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.finder import pieces_of
-from crdtsync.hub.stages.outbound.ordered.grouping import Grouping
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.store.logs import cursors
@@ -30,10 +30,12 @@ log = logging.getLogger("crdtsync.hub")
 OBSTACLE_SECONDS = 5.0  # after which a turn asks whether an obstacle has gone
 
 
-class MirrorGrouping(Grouping):
+class MirrorGrouping(CheckedGrouping):
+    """While the database has an obstacle, it is written like any other."""
+
     _looked_with: Tables | None = None  # the tables, as of the last look for an obstacle
     _looked_at = 0.0
-    _moves: dict[str, Moves] | None = None  # by flow, until the turn's first batch has taken them
+    _logged_moves: dict[str, Moves] | None = None  # by flow, until the turn's first batch has taken them
     _placed: Sequence[Delivery] = ()  # the flows whose places this turn takes over
 
     @property
@@ -57,7 +59,9 @@ class MirrorGrouping(Grouping):
         self._looked_with = None
 
     def _look_for_obstacle(self) -> None:
-        obstacle = self._worker.connector.mirror_obstacle([each.flow for each in self._system])
+        connector, flows = self._worker.connector, [each.flow for each in self._system]
+        obstacle = connector.mirror_obstacle(flows)
+        self._has_obstacle = bool(obstacle and connector.mirror_obstacle(flows, checks_references=True))
         if obstacle and (self._is_mirror or self._looked_with is None):
             log.warning("%s is no mirror, so its foreign keys can refuse a change. %s", self._worker.system, obstacle)
         self.finder.is_for_mirror, self._looked_at = not obstacle, self._clock.monotonic()
@@ -83,7 +87,7 @@ class MirrorGrouping(Grouping):
         if not self.finder.catches_up and any(part.due.rewinder and part.due.rewinder.is_ahead for part in parts):
             self.finder.catch_up()
             return True
-        if not batch.is_simple or any(item.write.deleted for part in parts for item in part.items):
+        if batch.may_take_parents:
             self._look_for_obstacle()
         return not self._is_mirror
 
@@ -102,7 +106,7 @@ class MirrorGrouping(Grouping):
     def _renaming(self, dues: Dues) -> list[Delivery]:
         if not self._is_mirror:
             return super()._renaming(dues)
-        self._moves = self._moves_of(dues, self._placed)
+        self._logged_moves = self._moves_of(dues, self._placed)
         return []
 
     def _moves_of(self, dues: Dues, placed: Sequence[Delivery]) -> dict[str, Moves]:
@@ -138,7 +142,7 @@ class MirrorGrouping(Grouping):
         """The first piece has all records of the windows and of the moves, and as many others as fit."""
         if not self._is_mirror:
             return super().pieces(dues)
-        whole = {each for each, due in dues.items() if due.share or each.flow.name in (self._moves or ())}
+        whole = {each for each, due in dues.items() if due.share or each.flow.name in (self._logged_moves or ())}
         rest = {each: Due(keys=[] if each in whole else due.keys, forced=due.forced) for each, due in dues.items()}
         pieces = pieces_of(self._rows, rest)
         if keys := {each.flow.name: due.keys for each, due in dues.items() if each in whole and due.keys}:
@@ -147,7 +151,7 @@ class MirrorGrouping(Grouping):
         return iter(pieces)
 
     def batch(self, dues: Dues, attempts: Attempts) -> Batch:
-        moves, self._moves = self._moves, None
+        moves, self._logged_moves = self._logged_moves, None
         is_first = moves is not None  # of the turn.  The later ones have only requests and repeats
         further = partial(self._further_parts, dues) if is_first and self.finder.has_further_parts else None
         needs_cascades = is_first and not (moves or further) and _has_own_deletions(dues)
@@ -162,7 +166,7 @@ class MirrorGrouping(Grouping):
 
     def advance(self, dues: Dues) -> None:
         super().advance(dues)
-        self._moves = None
+        self._logged_moves = None
         self.finder.end_turn()
         for each in self._placed:
             with self._pipeline.lock:

@@ -20,12 +20,13 @@ from crdtsync.hub.config.ids import field_of
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable
 from crdtsync.hub.kit.row_locks import lock_behind
 from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.mirror.erasures import has_erasures, refused_erasures
 from crdtsync.hub.stages.outbound.mirror.moves import Moves, is_overtaken
-from crdtsync.hub.stages.outbound.mirror.unique_values import contested_keys
+from crdtsync.hub.stages.outbound.mirror.unique_values import contested_keys, frees_values
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
@@ -63,6 +64,21 @@ class MirrorTransaction(Batch):
     def is_simple(self) -> bool:
         """Whether its items are all that it writes, and need no look at other rows."""
         return not (self._first.moves or self._further or any(map(has_erasures, self.parts.values())))
+
+    @property
+    def may_take_parents(self) -> bool:
+        """Whether a row may lose its key or a unique value."""
+        return not self.is_simple or any(map(self._may_take_parents, self.parts.values()))
+
+    def _may_take_parents(self, part: Part) -> bool:
+        if any(item.write.deleted for item in part.items):
+            return True
+        if (share := part.due.share) is None or len(share.created) == len(share.versions):
+            return False
+        return frees_values(share.pages, self._unique_fields(part.delivery.flow))
+
+    def _unique_fields(self, flow: Flow) -> set[str]:
+        return {field_of(flow, name) for key in self._tables[flow.name].unique_keys for name in key}
 
     @property
     def resources(self) -> list[str]:
@@ -136,8 +152,7 @@ class MirrorTransaction(Batch):
             items = [item for item in items if not item.write.deleted]
         contested: set[str] = set()
         if share is not None and len(items) > 1 and len(share.created) < len(share.versions):
-            columns = (name for key in self._tables[delivery.flow.name].unique_keys for name in key)
-            contested = contested_keys(share.pages, {field_of(delivery.flow, name) for name in columns})
+            contested = contested_keys(share.pages, self._unique_fields(delivery.flow))
         _send(part, [item for item in items if item.write.key not in contested] if contested else items)
         if not (rest := _unwritten(part, items)) or len(items) == 1:
             return

@@ -12,6 +12,12 @@ from collections.abc import Iterable, Set
 from crdtsync.hub.store.logs.change_log import LogPage
 
 
+def frees_values(pages: Iterable[LogPage], fields: Set[str]) -> bool:
+    """Return whether a row gives up a value of these fields, to which another table could refer."""
+    updates = (change for page in (pages if fields else ()) for change in page.changes() if change.kind == "update")
+    return any(change.old is None or not fields.isdisjoint(change.old) for change in updates)
+
+
 def contested_keys(pages: Iterable[LogPage], fields: Set[str]) -> set[str]:
     """`fields` are those in the table's unique keys."""
     givers: dict[tuple[str, str], set[str]] = defaultdict(set)
