@@ -236,6 +236,20 @@ def test_references_are_checked_before_the_commit(copy_in, kind):
 
 
 @every_kind
+def test_a_row_that_no_flow_writes_gets_no_other_parent(copy_in, kind):
+    copy = copy_in(kind, parent=["id"])
+    flows = copy.connector.flows
+    assert copy.connector.mirror_obstacle(flows) and not copy.connector.mirror_obstacle(flows, checks_references=True)
+    for steps in [row(7, 1), row(1, 2)], [deletion(1), row(1, code="new")]:
+        with pytest.raises(BrokenReference, match="A row of child"), copy.transaction(checks_references=True):
+            assert [copy.write("parent", step) for step in steps] == [["ok"]] * 2
+    with copy.transaction(checks_references=True):
+        for step in row(1, code="z"), row(7, 2), row(2, 3):
+            assert copy.write("parent", step) == ["ok"]
+    assert copy.rows("parent") == [(1, "z", "it's"), (2, "c", "third"), (7, "b", None)]
+
+
+@every_kind
 def test_checked_writes_are_still_known_as_the_hubs_own(copy_in, kind):
     copy = copy_in(kind, direction="both")
     with closing(copy.connector.stream(None)) as pages:
