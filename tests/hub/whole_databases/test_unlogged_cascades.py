@@ -62,12 +62,12 @@ def test_the_copy_loses_the_rows_of_its_cascade_and_keeps_its_own(database, conn
     running.stop()
 
 
+@pytest.mark.usefixtures("in_order")
 def test_a_conflict_names_the_rows_that_changed_between_two_cascades(database, connect, hub):
     source, target = database("mariadb"), database("sqlite")
     source.run(*SETUP)
     running = connect(source, target)
     become_equal(source, target)
-    target.run(NO_MIRROR)
     target.run("INSERT INTO note VALUES ('c', 'a guest')")
     assert sum(row["foreign"] for row in verify(running.pipeline.state, wait=60)) == 1
     until(lambda: status_of(running)["state"] == "healthy")
