@@ -173,7 +173,7 @@ def test_a_move_that_only_a_cut_off_node_has_planned_blocks_no_key():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("order", [0, 9, 28])
+@pytest.mark.parametrize("order", [0, 7, 9, 28])
 def test_a_line_that_the_shop_has_removed_goes_however_late_a_restored_hub_dates_its_row(order):
     assert_passes(replace(load("found-line-is-dated-after-its-removal"), order=order))
 

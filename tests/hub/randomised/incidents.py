@@ -164,7 +164,8 @@ class Incidents:
             name = written.get("resource", entity)
             return trial.schema.get(name) or next(each for each in trial.schema.values() if name in each.former_names)
         flow = next(each for each in trial.hub.strict_status()[1]["flows"] if each["entity"] == entity)
-        return {re.sub(r"\W", "_", each.name): each for each in trial.schema.values()}[flow["name"].split(".", 2)[-1]]
+        names = ((name, each) for each in trial.schema.values() for name in (*each.former_names, each.name))
+        return {re.sub(r"\W", "_", name): each for name, each in names}[flow["name"].split(".", 2)[-1]]
 
     def _answer(self, part, truth):
         """Return the option for the true answer, and note what the hub promises for it."""
