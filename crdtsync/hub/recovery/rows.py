@@ -48,6 +48,14 @@ def _has_lost_only_log(gap: OpenGap) -> bool:
     return not (gap.is_log_whole or gap.may_have_gone_back)
 
 
+def _awaits_other_row(route: Route, record: Record, link: Link) -> bool:
+    """Return whether another system has inserted the row again, with values that this one has yet to get."""
+    merged, policies = record.merged, route.rules.policies
+    names = (name for name in merged.values.keys() & link.known.keys() if policies.get(name) not in ACCUMULATING)
+    is_reinserted = merged.time_of(EXISTS) > max(link.last_seen(EXISTS), time_of(link.edits.get(EXISTS)))
+    return is_reinserted and not all(link.has(name, merged.values[name]) for name in names)
+
+
 class Recovery:
     """Takes one event of one row during a gap.  Make it and call `prepare` before the link observes the event."""
 
@@ -65,6 +73,7 @@ class Recovery:
         self._is_unseen |= gap.lacks_base and arrival.origin.kind == "scan"
         self._is_new_row = not link.known.get(EXISTS)
         self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
+        self._may_be_other_row = _awaits_other_row(route, record, link)
         self._hidden: set[str] = set()
 
     def prepare(self, snapshot: Snapshot) -> Snapshot:
@@ -180,8 +189,12 @@ class Recovery:
             self._take({name: value})
 
     def mark(self, edited: Sequence[str]) -> None:
-        """Mark those of the edits that the link has just found which were hidden."""
-        link = self._link
+        """Mark those of the edits that the link has just found which were hidden.
+
+        If the record still has the value that such an edit has replaced, only this side has left the base.  The edit
+        then follows all others, even one that has set the value again.
+        """
+        link, merged = self._link, self._record.merged
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
             edit = link.edits[name]
             if name == EXISTS:
@@ -193,4 +206,6 @@ class Recovery:
             elif self._is_compared or self._policy(name) in (*ACCUMULATING, "fww"):
                 continue
             elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
+                if equal(edit.old, merged.values.get(name)) and not self._may_be_other_row:
+                    corrections.date_edit(link, name, edit.time, after=max(edit.after, merged.time_of(name)))
                 corrections.mark(link, name, Basis.FOUND)

@@ -2,7 +2,7 @@
 
 `recovery/rows.py` marks the edits that only a row has shown.  Such a value was there by its time, but may be older.
 
-- A side whose value another system has replaced is only behind.  So is one that has the value which was replaced.
+- A side whose value another system has replaced is only behind.
 - An edit that a log shows after that time wins, and so does a found value whose system had all others.
 - Without any gap, a shop's times may leave the order open; see `stages/merge/coarse_times.py`.
 
@@ -122,7 +122,9 @@ class UndatedEdits:
         rivals = []
         for one in reversed(candidates[:-1]) if since < last.time else ():
             basis = self._basis(record, name, one)
-            is_unseen = one.time > max(since, BLANK) and one.value != last.old
+            # The value that the last edit has replaced competes only while a row still shows it.
+            is_replaced = last.old is not None and one.value == last.old and not self._has_row(record, one)
+            is_unseen = one.time > max(since, BLANK) and not is_replaced
             # A first null may only mean that the value which the hub has written elsewhere is yet to come.
             is_edit = basis >= Basis.REPORTED or (basis is Basis.ECHOED and last.value is last.old is None)
             if is_unseen and is_edit and one.value != last.value:

@@ -166,3 +166,16 @@ def test_a_lost_log_after_the_hubs_swap_holds_up_no_other_log(site, pair):
     swap_keys(erp)
     site.wait(10)
     assert rows(erp) == rows(branch) == [("1", "Desk", 20), ("2", "Lamp", 11), ("4", "Rug", 5)]
+
+
+def test_a_row_under_a_reused_key_gets_no_missed_edit_of_the_former_row_unasked(site, pair):
+    erp, branch = pair
+    site.stop()
+    execute(branch, "UPDATE items SET price = 11 WHERE id = '1'")
+    branch.lose_log()
+    execute(erp, "DELETE FROM items WHERE id = '1'")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Rug', 10)")
+    site.start(FLOWS)
+    site.wait(10)
+    assert rows(erp)[0] == ("1", "Rug", 10)
+    assert [each["field"] for each in site.conflicts()] == ["price"]

@@ -212,7 +212,7 @@ def test_an_edit_in_a_gap_follows_an_unsent_edit_from_before_the_log_was_last_re
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_an_unsent_edit_that_may_follow_an_edit_in_a_gap_is_asked_about(start, is_stopped):
+def test_an_edit_in_a_gap_counts_although_another_site_changes_the_value_and_changes_it_back(start, is_stopped):
     """The source's log has a change before the gap, so the hub reads on for a page before it hears of the gap."""
     trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', NULL)")
     if is_stopped:
@@ -224,8 +224,8 @@ def test_an_unsent_edit_that_may_follow_an_edit_in_a_gap_is_asked_about(start, i
         trial.sites[1].run(statement)
     clock.sleep(2 * is_stopped)
     trial.start_hub()
-    assert rows_of(trial, "SELECT price FROM item WHERE name = 'lamp'") == [[(3,)], [(None,)]]
-    assert trial.hub.conflicts()
+    assert rows_of(trial, "SELECT price FROM item WHERE name = 'lamp'") == [[(3,)], [(3,)]]
+    assert not trial.hub.conflicts()
 
 
 def create_items(trial, *columns):
