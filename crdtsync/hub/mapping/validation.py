@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -67,27 +67,22 @@ class Validator:
         self._personal = any(field.pii for field in entity.fields.values())
         self.needed = bool(self._schema or self._rules or self._references)
 
-    def violations(self, record: dict[str, Any]) -> Iterator[tuple[str, Violation]]:
-        """Yield what the schema and the rules refuse, each with a name for the check and the place."""
+    def check(self, record: dict[str, Any], sent: dict[str, Any], exists: Callable[[str], bool]) -> None:
+        """Raises Violation.  `record` is the merged record with the fields that an event has `sent` laid over it."""
         if self._schema is not None:
             for error in self._schema.iter_errors(expressions.json_form(record)):
                 place = ".".join(map(str, error.instance_path)) or "the record"
                 keyword = error.schema_path[-1] if error.schema_path else "schema"
                 detail = f"it fails `{keyword}`" if self._personal and keyword != "required" else error.message[:200]
-                check = f"{error.schema_path} {place} {detail if keyword == 'required' else ''}"
-                yield check, Violation(f"The schema refuses {place}: {detail}.")
+                raise Violation(f"The schema refuses {place}: {detail}.")
         for name, rule in self._rules.items():
             try:
-                reason = "" if rule(record) else f"The record breaks the rule `{name}`."
+                holds = rule(record)
             except Exception as error:
-                reason = f"The rule `{name}` raised {type(error).__name__ if self._personal else repr(error)}."
-            if reason:
-                yield name, Violation(reason)
-
-    def check(self, record: dict[str, Any], sent: dict[str, Any], exists: Callable[[str], bool]) -> None:
-        """Raises Violation.  `record` is the merged record with the fields that an event has `sent` laid over it."""
-        for _, violation in self.violations(record):
-            raise violation
+                detail = type(error).__name__ if self._personal else repr(error)
+                raise Violation(f"The rule `{name}` raised {detail}.") from None
+            if not holds:
+                raise Violation(f"The record breaks the rule `{name}`.")
         for field, entity in self._references.items():
             value = sent.get(field)
             for key in value if isinstance(value, list) else [] if value is None else [value]:

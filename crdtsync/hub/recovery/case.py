@@ -116,7 +116,7 @@ class Case:
             return (bool(values) or is_unchanged) and not any(equal(side.row[name], each) for each in values)
 
         if EXISTS in side.base:
-            has_new_value = any(map(is_new, fields_of(side.row)))
+            has_new_value = earlier.are_complete(self._record.key) and any(map(is_new, fields_of(side.row)))
             is_other_row = has_new_value and has_generated_key(self._work.state, self._flows[link])
             return sorted(side.base) if merged.version and not is_other_row else []
         changed = sorted(side.base.keys() & side.row.keys())

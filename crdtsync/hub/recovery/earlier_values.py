@@ -11,7 +11,7 @@ from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.state import State
 
 VALUES_MAX = 200_000  # that are remembered.  Further fields have none
-RENAMED = "(key)"  # in place of a field
+RENAMED, CREATED = "(key)", "(creation)"  # in place of a field
 
 
 class EarlierValues:
@@ -24,11 +24,16 @@ class EarlierValues:
         """Return None if another record may have had the key."""
         return None if (key, RENAMED) in self._values else self._values.get((key, name), [])
 
+    def are_complete(self, key: str) -> bool:
+        """Return whether the log still goes back to the record's creation."""
+        return (key, CREATED) in self._values
+
     @cached_property
     def _values(self) -> dict[tuple[str, str], list[Any]]:
         values, count = defaultdict[tuple[str, str], list[Any]](list), 0
         for change in ChangeLog(self._store).changes(self._entity):
-            old = {RENAMED: change.other_key} if change.kind == "rename" else change.old
+            marks: dict[str, dict[str, Any]] = {"rename": {RENAMED: change.other_key}, "create": {CREATED: None}}
+            old = marks.get(change.kind, change.old)
             if old and self._store.rows.get(held_rows.FOUND + held_rows.id_of(self._entity, change.key)):
                 for name, value in old.items():
                     if count < VALUES_MAX or name == RENAMED:

@@ -73,7 +73,7 @@ class Recovery:
         self._is_unseen |= gap.lacks_base and arrival.origin.kind == "scan"
         self._is_new_row = not link.known.get(EXISTS)
         self._unechoed = unechoed_updates(work.state, route, link, arrival.version)
-        self._may_be_other_row = _awaits_other_row(route, record, link)
+        self._is_replaced = _awaits_other_row(route, record, link)
         self._hidden: set[str] = set()
 
     def prepare(self, snapshot: Snapshot) -> Snapshot:
@@ -206,6 +206,6 @@ class Recovery:
             elif self._is_compared or self._policy(name) in (*ACCUMULATING, "fww"):
                 continue
             elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
-                if equal(edit.old, merged.values.get(name)) and not self._may_be_other_row:
+                if equal(edit.old, merged.values.get(name)) and not self._is_replaced:
                     corrections.date_edit(link, name, edit.time, after=max(edit.after, merged.time_of(name)))
                 corrections.mark(link, name, Basis.FOUND)

@@ -1,14 +1,17 @@
 """Decides what counts as proof after a gap.  The hub acts alone only on proof, and otherwise asks a person.
 
-A table has a *trusted base* if its links show all that the hub has given it.  Each difference from the link is then
-that side's own edit, at an unknown time.  A counter's is added, and any other wins unless it has a rival that may be
-later, which `undated.py` asks about.  The base is lost
+A *link* is the hub's note of what one system has of a record.  A table has a *trusted base* if its links show all that
+the hub has given it.  Each difference from the link is then that side's own edit, at an unknown time.  A counter's is
+added.  Any other is taken if the record still has the value that it has replaced, even if another side has changed that
+and changed it back.  If another side has set a different value, which may be the later one, `undated.py` asks.
+
+The base is lost
 
 - if the table has gone back in time, or its database lacks the number of a delivery that it has answered;
 - if the table is two-way, and the gap may hide writes of the hub: those of a lost state, or a delivery without answer.
 
-This module decides the rows of such a table, and uses no clock, likeness or history.  What a log has shown since the
-gap needs no decision; see `restored_tables.py`.  `decide` accepts a row if all of these hold:
+This module decides the rows of such a table.  What a log has shown since the gap needs no decision; see
+`restored_tables.py`.  `decide` uses no clock, likeness or history, and accepts a row if all of these hold:
 
 - All sides have the same row, or all lack it.
 - Their counters equal the record's, and have not moved.  Two sales from 100 leave 99 on both sides, and in the record
@@ -16,7 +19,8 @@ gap needs no decision; see `restored_tables.py`.  `decide` accepts a row if all 
 - The record has no value that has reached no side.  It may be later than theirs.
 - They change the record only if none has gone back in time, and a side that is alone does not delete it.
 
-Any other row is held until a person chooses a side, and `answer` says what each choice gives.
+Any other row is held until a person chooses a side, and `answer` says what each choice gives.  Only the choice `merge`
+rests on guesses, which its preview shows.
 """
 
 from __future__ import annotations

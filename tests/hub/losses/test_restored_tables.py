@@ -120,3 +120,20 @@ def test_a_row_that_an_answer_brings_back_keeps_its_nulls(site):
     site.answer("erp")
     site.wait(5)
     assert rows(copy) == [LAMP, ("2", "Desk", None)]
+
+
+def test_merge_brings_back_no_deleted_row_whose_earlier_values_have_expired(site):
+    entities, flows = '[hub.retention]\nchanges = "60s"\n' + COUNTED, flow("erp") + flow("copy")
+    schema = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, quantity INTEGER)"
+    erp, copy = site.database("erp", schema), site.database("copy", schema)
+    execute(erp, "INSERT INTO items VALUES (1, 'Lamp', 100), (2, 'Rug', 5)")
+    site.start(flows, entities=entities)
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET name = 'Carpet' WHERE id = 2")
+    site.wait(150)
+    execute(erp, "DELETE FROM items WHERE id = 2")
+    site.wait(5)
+    erp.restore(backup)
+    site.answer("merge")
+    site.wait(5)
+    assert rows(erp) == rows(copy) == [(1, "Lamp", 100)]
