@@ -17,6 +17,7 @@ from crdtsync.rows.hub_keys import HUB_RACES, entity_of
 from crdtsync.rows.txn import Txn, first_live, remove_below
 
 DELETED = "~deleted"  # a field that never has a value. Its tombstone says that the whole record was deleted
+_MARK = keys.top("k", keys.MAP).inside(DELETED, lwwregister.CODE).prefix[1:]  # the end of its row key
 
 
 class Write(NamedTuple):
@@ -42,6 +43,10 @@ def delete(txn: Txn, place: keys.Place, nothing: None) -> None:
     if record is not None and first_live(txn, record.prefix) is not None:
         lwwregister.write(txn, record.inside(DELETED, lwwregister.CODE), None)
     remove_below(txn, place.prefix)
+
+
+def is_deletion_mark(get: Callable[[bytes], bytes | None], rowkey: bytes) -> bool:
+    return rowkey.endswith(_MARK) and entity_of(get, rowkey) is not None
 
 
 def note(txn: Txn, record: str, writes: Sequence[Write], merged: bytes | None = None) -> None:

@@ -18,13 +18,12 @@ from typing import TYPE_CHECKING, TypeVar
 from crdtsync.clocks.tokens import Clocks
 from crdtsync.errors import Closed, CrdtsyncError, RowDamaged, SlowConsumer, TokenTooOld
 from crdtsync.handles import Change
-from crdtsync.kernels import PrefixFilter
 from crdtsync.node.changes import ChangeMaker, ReportedExpiries, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
 from crdtsync.node.positions import await_position
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
-from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, origin_of, read_objects
+from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, changed_objects, origin_of, read_objects
 from crdtsync.support.clock import monotonic
 from crdtsync.support.iterators import ClosingIterator
 from crdtsync.support.portable.processes import notice_fork
@@ -129,7 +128,7 @@ class Watcher(ClosingIterator[Change]):
         def known(actor: int) -> int:  # a position omits retired actors
             return position.get(actor) or rows.retired.implied.get(store.core.actors.ids[actor], 0)
 
-        for head, at in PrefixFilter.new_objects(list(changed), b"", self._records, set()):
+        for head, at in changed_objects(rows, list(changed), b"", self._records, set()):
             if (bucket, head) in self._expiries.heads and self._is_still_gone(bucket, head):
                 continue
             # Take the origin now, because a tombstone may be garbage-collected before the change is read.

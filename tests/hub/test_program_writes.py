@@ -229,11 +229,8 @@ def test_a_write_may_refer_to_a_record_that_has_yet_to_arrive(hub, systems):
     until(lambda: systems["erp"].get("1", "n") == "2")
 
 
-REQUIRED = POSITIVE.replace("n == `null` || ", "")
-
-
 def test_the_report_keeps_the_values_that_were_taken_back_until_an_erasure(hub, systems):
-    running = ready(hub(REQUIRED))
+    running = ready(hub(POSITIVE))
     store = running.pipeline.state
     running.node.map("item:1").update({"n": -2, "name": "Lamp"})
     until(lambda: "item:1" not in running.node)
@@ -251,7 +248,7 @@ def test_a_refused_new_field_does_not_spoil_later_writes(hub, systems):
 
 
 def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems):
-    text = REQUIRED.replace('name = "lww"', "name = { pii = true }")
+    text = POSITIVE.replace('name = "lww"', "name = { pii = true }")
     node = ready(hub(f'hub.pii_key = "{"A" * 43}="\n{text}')).node
     node.map("item:1").update({"n": -2, "name": "Ann"})
     clock.sleep(10)
@@ -261,41 +258,32 @@ def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems
 RANGE = POSITIVE.replace("fields.n", 'rules.range = "low < high"\nfields.low = "lww"\nfields.high = "lww"\nfields.n', 1)
 
 
-def test_an_invalid_value_is_taken_back_without_the_valid_ones(hub, systems):
-    systems["erp"].put("1", n=10, name="Lamp", low=1, high=2)
-    running = ready(hub(RANGE))
-    item = running.node.map("item:1")
-    for values in {"name": "Desk"}, {"low": 5, "high": 6}, {"n": -1}:
-        item.update(values)
-    clock.sleep(10)
-    assert item.value == {"n": 10, "name": "Desk", "low": 5, "high": 6}
-    assert [systems["erp"].get("1", name) for name in ("n", "name", "low", "high")] == [10, "Desk", 5, 6]
-    assert [letter["payload"] for letter in views.dead_letters(running.pipeline.state)] == [{"n": -1}]
-
-
-def test_an_invalid_value_does_not_take_the_records_creation_back(hub, systems):
-    node = ready(hub(POSITIVE)).node
-    for values in {"name": "Lamp"}, {"n": -2}:
-        node.map("item:1").update(values)
-    until(lambda: systems["erp"].get("1", "name") == "Lamp" and node.get("item:1") == {"name": "Lamp"})
-
-
-def test_values_that_break_a_rule_only_together_are_all_taken_back(hub, systems):
+def test_no_part_of_an_invalid_write_is_delivered(hub, systems):
     systems["erp"].put("1", n=10, name="Lamp", low=1, high=9)
-    node = ready(hub(RANGE)).node
-    node.map("item:1").update({"name": "Desk", "low": 6, "high": 5, "n": -1})
+    running, values = ready(hub(RANGE)), {"name": "Desk", "low": 6, "high": 5}
+    running.node.map("item:1").update(values)
     clock.sleep(10)
-    assert node.get("item:1") == {"n": 10, "name": "Desk", "low": 1, "high": 9}
+    assert running.node.get("item:1") == {"n": 10, "name": "Lamp", "low": 1, "high": 9}
+    assert [letter["payload"] for letter in views.dead_letters(running.pipeline.state)] == [values]
+
+
+def test_the_feed_shows_only_the_fields_of_a_deleted_record(hub, systems):
+    systems["erp"].put("1", n=10, name="Lamp")
+    node = ready(hub(POSITIVE)).node
+    with node.watch("item:") as watcher:
+        node.delete("item:1")
+        paths = {change.path for change in iter(lambda: watcher.next(timeout=0), None)}
+    assert paths == {("n",), ("name",)}
 
 
 @pytest.fixture
 def apart(virtual_cluster, hub, systems):
     """Runs writes, one after the other, while the program's node is cut off.  Returns the hub and the nodes."""
 
-    def run(policy, key, values, *writes, before=None, meets_at="node0"):
+    def run(policy, key, values, *writes, before=None, meets_at="node0", text=None):
         first, _, third = cluster = virtual_cluster(3)
         systems["erp"].put(key, **values)
-        running = ready(hub(file(policy), node=first))
+        running = ready(hub(text or file(policy), node=first))
         name = running.pipeline.state.names.stored_name(f"item:{key}")
         until(lambda: name in third)
         if before:
@@ -405,3 +393,15 @@ def test_a_write_just_before_the_first_copy_stores_the_record_is_not_lost(hub, s
     assert written
     ends_with(12, systems, node)
     assert [node.get(f"item:{key}") for key in "12"] == [{"n": 12, "name": "Lamp"}, {"n": 10, "name": "Lamp"}]
+
+
+def test_the_fields_of_a_concurrent_write_are_validated_together(apart, systems):
+    erp, text = systems["erp"], RANGE.replace("[systems.erp]\n", '[systems.erp]\nnodes = ["node0"]\n')
+    for name in "low", "high":
+        text = text.replace(f'{name} = "lww"', f'{name} = {{ merge = "rank", order = ["store", "erp"] }}')
+    writes = [
+        lambda node, name: node.map(name).update({"low": -6, "high": -5}),
+        lambda *_: erp.put("1", n=1, low=0, high=3),
+    ]
+    running, maps = apart("", "1", {"n": 1, "low": 1, "high": 2}, *writes, text=text)
+    assert maps == [{"n": 1, "low": -6, "high": -5}] * 3 and not list(views.dead_letters(running.pipeline.state))

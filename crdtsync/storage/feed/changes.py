@@ -20,6 +20,7 @@ import lmdb
 from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.clocks.vector import Clock
 from crdtsync.datatypes.expiry import RESERVED
+from crdtsync.datatypes.races import is_deletion_mark
 from crdtsync.errors import StoreDamaged, TokenTooOld
 from crdtsync.kernels import LATEST, LOG_KEY, PrefixFilter, keys_named, row_context, row_kind, row_latest, row_log_dots
 from crdtsync.rows.keys import after_object
@@ -252,7 +253,7 @@ class LogScan(Scan):
         """Return the head of each object under the prefix that was not listed yet, and the index of its first row."""
         if len(self._seen) >= self._seen_max:
             self._seen.clear()
-        return PrefixFilter.new_objects(rowkeys, self._prefix, self._records, self._seen)
+        return changed_objects(self._store.core.named[self.name], rowkeys, self._prefix, self._records, self._seen)
 
     def _pass(self, until: int, after: int) -> None:
         """Move past the current actor's events without reading them."""
@@ -373,6 +374,14 @@ class KeyScan(Scan):
     def advance(self, count: int) -> None:
         del self.found[:count]
         self.start = self.found[0][0] if self.found else self._next
+
+
+def changed_objects(
+    bucket: Bucket, rowkeys: list[bytes], key_prefix: bytes, records: bool, seen: set[bytes]
+) -> list[tuple[bytes, int]]:
+    """Like `PrefixFilter.new_objects`, but without the marks that only a hub reads."""
+    objects = PrefixFilter.new_objects(rowkeys, key_prefix, records, seen)
+    return objects if records else [each for each in objects if not is_deletion_mark(bucket.peek, each[0])]
 
 
 def origin_of(image: bytes, known: Callable[[int], int], now_ms: int) -> Origin:

@@ -23,7 +23,6 @@ SETUP = (
     "INSERT INTO shelf VALUES ('a'), ('b'), ('c')",
     "INSERT INTO note VALUES ('a', 'old'), ('a', 'old'), ('a', 'doomed'), ('a', 'kept'), ('b', 'other')",
 )
-NO_MIRROR = "CREATE TABLE visit (shelf varchar(9) REFERENCES shelf (id) ON UPDATE CASCADE)"  # it needs the foreign keys
 CASCADES = {"a new key": "UPDATE shelf SET id = 'd' WHERE id = 'a'", "set null": "DELETE FROM shelf WHERE id = 'a'"}
 EDITS = ("UPDATE note SET words = 'new' WHERE words = 'old'", "DELETE FROM note WHERE words = 'doomed'")
 
@@ -42,13 +41,13 @@ def settle_conflict(running):
     return sorted(re.findall(r"shelf=(\w+)&words=([\w ]+)#", conflict["reason"]))
 
 
+@pytest.mark.usefixtures("in_order")
 @pytest.mark.parametrize("cascade", CASCADES)
 def test_the_copy_loses_the_rows_of_its_cascade_and_keeps_its_own(database, connect, hub, cascade):
     source, target = database("mariadb"), database("sqlite")
     source.run(*SETUP)
     running = connect(source, target)
     become_equal(source, target)
-    target.run(NO_MIRROR)
     until(lambda: status_of(running)["state"] == "healthy")
     running.stop()
     target.run("INSERT INTO note VALUES ('c', 'a guest')")

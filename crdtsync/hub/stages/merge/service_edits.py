@@ -6,7 +6,6 @@ The merged state has a copy of the values that the hub wrote to the record's map
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Set
 from itertools import chain
 from operator import attrgetter
 from typing import Any
@@ -121,20 +120,19 @@ class ServiceEdits:
     def _take_races(self, record: Record, races: list[Race]) -> dict[str, Any]:
         """Take the writes that were made without knowing the hub's value.  Returns the values of the new ones."""
         merged, taken = record.merged, dict[str, Any]()
-        for race in races:
+        latest, given = dict[str, Race](), dict[str, Any]()
+        for race in (each for each in races if each.field not in self._fields.ledgers):
             last = merged.store_edits.get(race.field)
-            given = (
-                {race.field: race.value(last and parsed(last.value))} if race.field not in self._fields.ledgers else {}
-            )
-            for name, value in self._accepted(record, comparable(given, merged.values)).items():
-                policy = self._policies.field(name).merge
-                if policy in ACCUMULATING:
-                    taken |= {name: value} if self._ask(record, race, value) else {}
-                elif last is None or last.time < race.time:
-                    merged.store_edits[name] = next_edit(policy, last, None, value, race.time, merged.deleted_at)
-                    record.touch([name])
-                    record.merged_changed, record.cause.time = True, max(record.cause.time, race.time)
-                    taken[name] = value
+            latest[race.field], given[race.field] = race, race.value(given.get(race.field, last and parsed(last.value)))
+        for name, value in self._accepted(record, comparable(given, merged.values)).items():  # a rule may need them all
+            race, last, policy = latest[name], merged.store_edits.get(name), self._policies.field(name).merge
+            if policy in ACCUMULATING:
+                taken |= {name: value} if self._ask(record, race, value) else {}
+            elif last is None or last.time < race.time:
+                merged.store_edits[name] = next_edit(policy, last, None, value, race.time, merged.deleted_at)
+                record.touch([name])
+                record.merged_changed, record.cause.time = True, max(record.cause.time, race.time)
+                taken[name] = value
         return taken
 
     def _ask(self, record: Record, race: Race, value: Any) -> bool:
@@ -179,34 +177,16 @@ class ServiceEdits:
                 accepted[name] = self._fields.stored_form(record.key, name, value, record.merged.values)
             except (Invalid, ValueError) as error:
                 self._refuse(record, [name], error)
-        refused, errors = dict[str, Any](), list[Exception]()
-        while accepted and self._validator.needed and (violations := self._violations(record, accepted)):
-            refused |= {name: accepted.pop(name) for name in self._causes(record, accepted, violations.keys())}
-            errors += violations.values()
-        if refused:
-            self._refuse(record, list(refused), errors[0], refused)
+        if accepted and self._validator.needed:
+            try:
+                whole, sent = self._fields.unseal(record.merged.values | accepted), self._fields.unseal(accepted)
+                # A record that it refers to may be on its way, and a write to the store cannot wait for that.
+                self._validator.check(as_none(whole), sent, lambda _: True)
+            except (Invalid, ValueError) as error:
+                # The store does not keep writes apart, and half of one, such as a currency alone, is wrong.
+                self._refuse(record, list(accepted), error, accepted)
+                return {}
         return accepted
-
-    def _violations(self, record: Record, values: dict[str, Any]) -> Mapping[str, Exception]:
-        """References are not checked.  The other record may be on its way, and a write to the store cannot wait."""
-        try:
-            return dict(self._validator.violations(as_none(self._fields.unseal(record.merged.values | values))))
-        except (Invalid, ValueError) as error:
-            return {"": error}
-
-    def _causes(self, record: Record, values: dict[str, Any], violated: Set[str]) -> list[str]:
-        """Return the fields that cause a violation alone, or without which it goes away.  If there are none, all.
-
-        The store does not keep a program's writes apart, so that is how the valid ones are told from the others.
-        """
-        new = violated - self._violations(record, {}).keys()
-
-        def is_cause(name: str) -> bool:
-            others = {other: value for other, value in values.items() if other != name}
-            is_needed = not violated <= self._violations(record, others).keys()
-            return is_needed or not new.isdisjoint(self._violations(record, {name: values[name]}))
-
-        return list(filter(is_cause, values)) or list(values)
 
     def _refuse(self, record: Record, names: list[str], error: Exception, kept: dict[str, Any] | None = None) -> None:
         """The report has the `kept` values, since no other system has them.  Personal ones have to be sealed."""
