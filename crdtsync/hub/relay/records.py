@@ -10,6 +10,7 @@ A record that leaves the subset stays in the site's bucket until the site has re
 
 A deleted record has no values, and stays.  So does, for a while, a record that a restored office finds at a site only
 by its grant.  The office's records are too old to say whose it is, until the recovery has decided them.
+Since it may be another site's, the site gets neither the office's links to it nor the conflict of its held row.
 """
 
 from __future__ import annotations
@@ -24,10 +25,11 @@ from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_creator, read_link, read_merged, read_published
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.recovery import held_rows
-from crdtsync.hub.recovery.restored_hub import why_records_may_be_old
+from crdtsync.hub.recovery.restored_hub import records_may_be_old
 from crdtsync.hub.relay import stale, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
+from crdtsync.hub.relay.grants import Grant
 from crdtsync.hub.relay.links import Links, is_live, link_in
 from crdtsync.hub.rules.ids.equal_ids import drawn_prefix
 from crdtsync.hub.rules.subsets.graph import Name, Sites
@@ -106,7 +108,7 @@ class Records:
 
     def end_recovery(self) -> list[Name]:
         """Return the recovered records once the office knows again whose they are."""
-        if not self._recovered or why_records_may_be_old(self._hub):
+        if not self._recovered or records_may_be_old(self._hub):
             return []
         names, self._recovered = list(self._recovered), {}
         return names
@@ -144,7 +146,7 @@ class Records:
             return
         if found.copy is not None:
             self._drop(entity, found, outcome)
-        elif self._links.grants.valid(entity, found.key) and why_records_may_be_old(self._hub):
+        elif self._links.grants.valid(entity, found.key) and records_may_be_old(self._hub):
             self._recovered[entity, found.key] = None
         else:
             outcome.writes |= self._links.grants.revoke(entity, found.key)
@@ -170,17 +172,13 @@ class Records:
         if not outcome.followed[found.key]:
             outcome.writes |= self._links.grants.revoke(entity, found.key)
             return
-        is_forgotten = grant is not None and not is_live(found.copy)
-        is_recovered = is_forgotten or (grant is not None and grant.is_recovered)
+        has_only_grant = grant is not None and not is_live(found.copy)
         leaving, released = found.leaving, self._copy.store.rows.get(f"{sites.RELEASED}{entity}/{found.key}")
-        is_due = leaving is None or is_needed or is_unmerged or is_forgotten
+        is_due = leaving is None or is_needed or is_unmerged or has_only_grant
         if self._links.is_hidden(entity, found.key) and (is_due or has_row):
             self._put_blank(entity, found, leaving or Leaving(self._hub.clock.unique_id(), by_edit=True), outcome)
-        elif is_recovered and leaving is None and why_records_may_be_old(self._hub):
-            self._recovered[entity, found.key] = None
-            outcome.writes |= self._links.grants.issue(entity, found.key, is_recovered=True)
-            if is_unmerged or is_forgotten:
-                self._put(entity, found, logged, None, outcome)
+        elif self._awaits_recovery(found, grant):
+            self._keep_for_recovery(entity, found, logged, outcome)
         elif is_due:
             by_edit = self.by_edit and (is_live(found.copy) or is_edited(found.record))
             leaving = leaving or Leaving(self._hub.clock.unique_id(), by_edit)
@@ -189,6 +187,18 @@ class Records:
             self._drop(entity, found, outcome)
             self._links.stale.remove(entity, found.key)
             outcome.followed[found.key] = False
+
+    def _awaits_recovery(self, found: _Found, grant: Grant | None) -> bool:
+        """Return whether a restored office knows only from the grant that the site has a record."""
+        if grant is None or found.leaving is not None:
+            return False
+        return (grant.is_recovered or not is_live(found.copy)) and records_may_be_old(self._hub)
+
+    def _keep_for_recovery(self, entity: str, found: _Found, logged: Logged, outcome: Outcome) -> None:
+        self._recovered[entity, found.key] = None
+        outcome.writes |= self._links.grants.issue(entity, found.key, is_recovered=True)
+        if not is_live(found.copy) or self._awaits_merge(entity, found, found.copy):
+            self._put_record(entity, found, logged, None, outcome)
 
     def _end_staleness(self, entity: str, found: _Found) -> None:
         """A stale row is an ordinary one again once its record is deleted, or is in the subset and decided."""
@@ -235,11 +245,17 @@ class Records:
             self._put(entity, found._replace(record=record), [], leaving, outcome)
 
     def _put(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
+        """Give the site a record with the other databases' links to it."""
+        for row, link in self._other_links(entity, found):
+            if link != row.read(self._copy.store):
+                outcome.writes[row] = link
+        self._put_record(entity, found, logged, leaving, outcome)
+
+    def _put_record(
+        self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome
+    ) -> None:
         key, writes = found.key, outcome.writes
         record, before = read_published(found.record), read_published(found.copy)
-        for row, link in self._other_links(entity, found, record):
-            if link != row.read(self._copy.store):
-                writes[row] = link
         for prefix, own in found.links.items():
             row = Row(False, prefix + key)
             if (own is None or record.erased) and (link := row.read(self._hub)) != own:
@@ -257,8 +273,9 @@ class Records:
         if record.erased and not before.erased:
             outcome.forgotten.append(key)
 
-    def _other_links(self, entity: str, found: _Found, record: Published) -> Iterator[tuple[Row, bytes | None]]:
+    def _other_links(self, entity: str, found: _Found) -> Iterator[tuple[Row, bytes | None]]:
         """The gate has to know which database has deleted a record, also if that is another site's."""
+        record = read_published(found.record)
         if entity not in self._links.layouts or (record.exists and self._links.is_hidden(entity, found.key)):
             return
         prefixes = self._links.layouts[entity].of_office

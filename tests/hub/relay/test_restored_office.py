@@ -80,3 +80,17 @@ def test_a_grant_opens_neither_another_row_nor_one_that_has_left(company):
         assert "secret-" not in all_rows(company, 1)
     assert "branch1 has made to customer:c2" in " ".join(company.warnings())
     assert rows.packed(GRANTS, ["customer/c1", "customer/c2", "stock/s2"]) == [None] * 3
+
+
+@long
+@pytest.mark.parametrize("away", [(), (3,)], ids=["the question is open", "a third branch is away"])
+def test_the_branch_gets_no_later_values_of_the_row_while_it_is_undecided(company, away):
+    company = restored(company, count=2 + len(away))
+    company.cut_off(*away)
+    move(company, "c2", 2)
+    company.start_office()
+    clock.sleep(30)
+    assert bool(views.questions(company.store)) == (not away)
+    company.erp.run("UPDATE customer SET email = 'later-secret' WHERE code = 'c2'")
+    clock.sleep(10)
+    assert company.tills[1].rows(SALES) == [("x",)] and "later-secret" not in all_rows(company, 1)
