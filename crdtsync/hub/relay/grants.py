@@ -2,7 +2,8 @@
 
 A restored office gets its lost writes back from the sites, but cannot tell them from rows that a site has made up.  So
 a record comes with a *grant* in the site's bucket, whose HMAC only the office can compute.  The office revokes the
-grant when it takes the record away, or an old backup of the site's node would open that record again.
+grant when it takes the record away, or an old backup of the site's node would open that record again.  A deletion
+needs no revocation, since a grant is valid only until the record's next one.
 """
 
 from __future__ import annotations
@@ -13,19 +14,21 @@ import secrets
 import msgspec
 
 from crdtsync.hub.kit import codec
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.relay.copy import Row, Writes
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.state import State
 
 # These two stay in the hub's bucket.
 SECRETS = sites.ROOT + "grant-secrets/"  # + system
-REVOKED = sites.ROOT + "revoked-grants/"  # + digest of a system and a record: the lowest number that is still valid
+REVOKED = sites.ROOT + "revoked-grants/"  # + system/digest of a record: the lowest number that is still valid
 GRANTS = sites.ROOT + "grants/"  # + entity/key, in the site's bucket: a `Grant`
 SIGNATURE_BYTES = 16
 
 
 class Grant(msgspec.Struct, array_like=True, frozen=True):
     number: int  # how often the record had been taken from the site before
+    deleted_at: float  # the record's last deletion before
     signature: bytes
     is_recovered: bool = False  # it is all that a restored office knows of the site's claim to the record
 
@@ -49,13 +52,16 @@ class Grants:
             grant = _decode_grant(packed)
         except msgspec.DecodeError:
             return None
-        is_genuine = hmac.compare_digest(grant.signature, self._signature(entity, key, grant.number))
-        return grant if is_genuine and grant.number >= self._lowest_valid(entity, key) else None
+        if not hmac.compare_digest(grant.signature, self._signature(entity, key, grant.number, grant.deleted_at)):
+            return None
+        # Both may be higher than what a restored office knows.
+        is_valid = grant.number >= self._lowest_valid(entity, key) and grant.deleted_at >= self._deleted_at(entity, key)
+        return grant if is_valid else None
 
     def issue(self, entity: str, key: str, *, is_recovered: bool = False) -> Writes:
         """Return the writes to the site's bucket."""
-        number, row = self._lowest_valid(entity, key), _row(entity, key)
-        packed = codec.pack(Grant(number, self._signature(entity, key, number), is_recovered))
+        number, deleted_at, row = self._lowest_valid(entity, key), self._deleted_at(entity, key), _row(entity, key)
+        packed = codec.pack(Grant(number, deleted_at, self._signature(entity, key, number, deleted_at), is_recovered))
         return {} if packed == row.read(self._site) else {row: packed}
 
     def revoke(self, entity: str, key: str) -> Writes:
@@ -67,15 +73,19 @@ class Grants:
     def _lowest_valid(self, entity: str, key: str) -> int:
         return int(self._hub.rows.get(self._revocation(entity, key), 0))
 
-    def _revocation(self, entity: str, key: str) -> str:
-        return REVOKED + state.digest(self._system, entity, key)
+    def _deleted_at(self, entity: str, key: str) -> float:
+        return float(read_merged(Row(False, state.merged_prefix(entity) + key).read(self._hub)).deleted_at)
 
-    def _signature(self, entity: str, key: str, number: int) -> bytes:
-        return hmac.digest(self._secret, codec.pack([entity, key, number]), "sha256")[:SIGNATURE_BYTES]
+    def _revocation(self, entity: str, key: str) -> str:
+        return f"{REVOKED}{self._system}/{state.digest(entity, key)}"
+
+    def _signature(self, entity: str, key: str, number: int, deleted_at: float) -> bytes:
+        return hmac.digest(self._secret, codec.pack([entity, key, number, deleted_at]), "sha256")[:SIGNATURE_BYTES]
 
 
 def revoke_all(hub: State, system: str) -> None:
     hub.rows.delete(SECRETS + system)
+    hub.rows.delete_all(list(hub.bucket.keys(f"{REVOKED}{system}/")))
 
 
 def _row(entity: str, key: str) -> Row:

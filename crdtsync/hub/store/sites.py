@@ -1,8 +1,9 @@
 """The registry of invited sites, and the part of the hub file that the office shares with them.
 
 A site's node has the site's name.  The office is every other node that runs a hub.
-A site can write its copy of these rows, and any member the originals.  So they hold no secret, and their
-readers take no code, path or address from them.
+A site can write its copy of these rows, and any member the originals.  So their readers take no code, path or address
+from them, and a row that a site gets holds no secret.  The keys that sign grants are below `ROOT` too, and stay at the
+office; see `relay/grants.py`.
 """
 
 from __future__ import annotations
