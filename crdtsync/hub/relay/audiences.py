@@ -21,7 +21,7 @@ from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
 from crdtsync.hub.relay.dangling import Dangling
 from crdtsync.hub.rules.privacy.joins import Row
-from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Reach, Sites
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Node, Reach, Sites
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Unusable, origins, stored_tables
 from crdtsync.hub.spec import HubConfig
@@ -57,9 +57,15 @@ class _Group:
                 yield self.update(entity, dict(zip(keys, self._store.rows.packed(prefix, keys), strict=True)))
 
     def update(self, entity: str, rows: Mapping[str, bytes | None]) -> dict[Name, Sites]:
-        nodes = {key: self._reader.node(self.shape, entity, key, row, self._matching) for key, row in rows.items()}
-        nodes = {key: self._dangling.with_bars(node, rows[key]) for key, node in nodes.items()}
+        nodes = {key: self._node(entity, key, record) for key, record in rows.items()}
         return {name: self.among(labels) for name, labels in self.graph.update(entity, nodes).items()}
+
+    def _node(self, entity: str, key: str, record: bytes | None) -> Node | None:
+        node = self._reader.node(self.shape, entity, key, record, self._matching)
+        if node is None or not self._dangling.is_noted(node):
+            return node
+        row = self._reader.row(entity, key, record) or {}
+        return self._dangling.with_bars(node, record, self._reader.referring_fields(self.shape, entity, row))
 
     def reach(self, system: str, entity: str, key: str, values: Mapping[str, Any]) -> Reach:
         node = self._reader.node_of_row(self.shape, entity, self._reader.row_with(entity, key, values), self._matching)
@@ -216,6 +222,10 @@ class Audiences:
             self.dangling.remove(system, address)
             for child, names in grouped(group.graph.rows_referring_to(address), lambda name: name[0]).items():
                 yield from self.update(child, [name[1] for name in names]).items()
+
+    def is_barred(self, system: str, address: str) -> bool:
+        """Return whether any row's reference to the address is barred for the site."""
+        return system in self._group_of and self._group_of[system].graph.is_barred(system, address)
 
     def barred_pairs(self) -> dict[str, list[tuple[Name, Name]]]:
         """Return by site its rows whose missing parents have appeared, each with that parent."""

@@ -8,6 +8,7 @@ refused new row wait with it.  A refused edit is dropped if its row leaves the s
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.joining import OPENINGS
 from crdtsync.hub.records.merged import Merged, TakenEdit
 from crdtsync.hub.records.stored import read_link, read_merged, read_published, read_record
+from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.relay import stale
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
@@ -41,7 +43,18 @@ ATTACHED = (
     "{site} has made {entity}:{key} refer to a row that did not exist, and a row outside its subset has that key now. "
     "Correct the reference. If it is right, delete {entity}:{key}, and enter it again at the office."
 )
-NO_REACH = Reach(set(), set(), set(), set())
+# The refused site gets this text, so it must not have the key of the other site's row.
+AWAITED_KEY = REFUSAL + (
+    "a row of {other} has referred to that key before it existed. Correct that reference, which the status names at "
+    "the office and at {other}. The office then takes the change. Or enter the row at {site} under a new key, and "
+    "delete the refused row."
+)
+IN_THE_WAY = (
+    "{site} has made {entity}:{key} refer to a row that does not exist, so the office refuses another site's new row "
+    "with that key. Correct the reference. If it is right, delete {entity}:{key}, and enter it again at the office "
+    "once the new row is there."
+)
+NO_REACH = Reach(set(), set(), set(), set(), {})
 
 LinkName = tuple[str, str, str]  # an entity, the prefix of its links' rows, and a key
 
@@ -94,7 +107,7 @@ class Links:
         self.layouts: Mapping[str, EntityLinks] = {}
         self.stale, self.grants = stale.StaleRows(hub, system), Grants(hub, system, copy.store)
         self._refused: dict[LinkName, _Offer] = {}
-        self._attached: Name | None = None  # that the status names
+        self._named: dict[str, Name | None] = {}  # by a text about a reference, the row that the status names in it
 
     def own(self, entity: str) -> dict[str, LinkInfo]:
         """Return the site's links of an entity, by their prefix."""
@@ -141,14 +154,38 @@ class Links:
     def refused(self) -> Collection[LinkName]:
         return self._refused.keys()
 
-    def report_attached(self, barred: Iterable[tuple[Name, Name]]) -> None:
-        """Name the first of the site's rows whose missing parents have appeared elsewhere; see `dangling.py`."""
-        name = min((child for child, parent in barred if not self._may_reach(*parent)), default=None)
-        if name != self._attached or name is None:
-            self._refusals.remove(ATTACHED)
+    def references_in_the_way(self) -> Iterator[tuple[str, Name]]:
+        """Yield the rows whose references to missing rows keep this site's links refused, each after its system."""
+        for offer in self._refused.values():
+            for row, system in offer.reach.barred.items():
+                is_barred = any(self._audiences.is_barred(system, each) for each in offer.reach.addresses)
+                if is_barred and row in offer.obstacles:  # it may have been corrected since the link was judged
+                    yield system, row
+
+    def report_references(self, barred: Iterable[tuple[Name, Name]], in_the_way: Iterable[Name]) -> None:
+        """Name the site's rows whose missing parents have appeared elsewhere, or are refused; see `dangling.py`."""
+        self._name_first(ATTACHED, (child for child, parent in barred if not self._may_reach(*parent)))
+        self._name_first(IN_THE_WAY, in_the_way)
+
+    def _name_first(self, text: str, rows: Iterable[Name]) -> None:
+        name = min(rows, default=None)
+        if name != self._named.get(text) or name is None:
+            self._refusals.remove(text)
         if name is not None:
-            self._refusals.add(ATTACHED, ATTACHED.format(site=self._copy.name, entity=name[0], key=name[1]))
-        self._attached = name
+            self._refusals.add(text, text.format(site=self._copy.name, entity=name[0], key=name[1]))
+        self._named[text] = name
+
+    def prune_dangling(self) -> None:
+        """The audiences must have taken all of the hub's changes, or a row that is just merged would lose its bar."""
+        self._audiences.dangling.prune(self._system, self._is_merged, partial(self._audiences.is_barred, self._system))
+
+    def _is_merged(self, name: Name) -> bool:
+        """Return whether the site's links to a record have nothing that it may yet take."""
+        entity, key = name
+        record = read_merged(Row(False, state.merged_prefix(entity) + key).read(self._hub))
+        links = ((info.name, link_in(Row(False, e + key).read(self._hub))) for e, info in self.own(entity).items())
+        is_disputed = any(mark.kind for mark in record.conflicts.values())
+        return not is_disputed and all(link.found is None and is_merged(record, each, link) for each, link in links)
 
     def waiting_for(self, records: Collection[Name]) -> list[LinkName]:
         """Return the refused links that any of these records is in the way of."""
@@ -164,9 +201,9 @@ class Links:
         taken = {name: offer for name, offer in offers.items() if name not in self._refused}
         for _, prefix, key in (name for name in names if name not in self._refused):
             self._refusals.remove(prefix + key)
-        dangling = set[str]().union(*(offer.reach.dangling for offer in taken.values()))
-        dangling.difference_update(*(offer.reach.addresses for offer in taken.values()))
-        self._audiences.dangling.add(self._system, sorted(dangling))
+        entered = set[str]().union(*(offer.reach.addresses for offer in taken.values()))
+        for (entity, _, key), offer in taken.items():
+            self._audiences.dangling.add(self._system, (entity, key), offer.reach.dangling - entered)
         write(self._hub, {Row(False, prefix + key): offer.packed for (_, prefix, key), offer in taken.items()})
         self._copy.write(corrections)
         return names
@@ -236,8 +273,12 @@ class Links:
 
     def _refuse_among(self, offers: Mapping[LinkName, _Offer]) -> None:
         for name, offer in offers.items():
-            if offer.obstacles:
-                self._refuse(name, offer, FOREIGN_KEY if (name[0], name[2]) in offer.obstacles else FOREIGN_RELATIVE)
+            if (name[0], name[2]) in offer.obstacles:
+                self._refuse(name, offer, FOREIGN_KEY)
+            elif offer.obstacles.difference(offer.reach.barred):
+                self._refuse(name, offer, FOREIGN_RELATIVE)
+            elif offer.obstacles:
+                self._refuse(name, offer, AWAITED_KEY, other=offer.reach.barred[min(offer.obstacles)])
         parents = list(self._refused.values())
         while addresses := set[str]().union(*(each.reach.addresses for each in parents)):
             others = (name for name in offers if name not in self._refused)
@@ -246,7 +287,7 @@ class Links:
                 self._refuse(name, offers[name], REFUSED_PARENT)
             parents = [offers[name] for name in children]
 
-    def _refuse(self, name: LinkName, offer: _Offer, reason: str) -> None:
+    def _refuse(self, name: LinkName, offer: _Offer, reason: str, *, other: str = "") -> None:
         entity, prefix, key = name
         self._refused[name] = offer._replace(packed=None)
-        self._refusals.add(prefix + key, reason.format(site=self._copy.name, entity=entity, key=key))
+        self._refusals.add(prefix + key, reason.format(site=self._copy.name, entity=entity, key=key, other=other))

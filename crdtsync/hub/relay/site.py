@@ -151,10 +151,11 @@ class ServedSite:
         self.copy.commit()
         return len(links) + len(rows)
 
-    def review(self, barred: list[tuple[Name, Name]]) -> None:
+    def review(self, barred: list[tuple[Name, Name]], in_the_way: list[Name]) -> None:
         """Look again at what rests on other sites' rows, whose changes it does not get."""
         self._written_links |= dict.fromkeys(Row(False, prefix + key) for _, prefix, key in self.links.refused)
-        self.links.report_attached(barred)
+        self.links.report_references(barred, in_the_way)
+        self.links.prune_dangling()
 
     def _take_links(self, names: list[LinkName]) -> None:
         for entity, _, key in self.links.take(names):

@@ -219,12 +219,23 @@ class _Relay:
         """Apply the retention of the change log to the sites' logs, review their refusals, and move consumers on."""
         keep, clock = self._pipeline.config.hub.retention, self._hub.clock
         self._sweep_at = clock.monotonic() + max(min(keep.changes / 10, SWEEP_SECONDS), LOOK_SECONDS)
-        barred = self._audiences.barred_pairs()
+        self._review()
         for site in self._sites.values():
-            if self._audiences.readiness(site.system) == "ready":
-                site.review(barred.get(site.system, []))
             site.records.sweep(clock.time() - keep.changes, keep.changes_bytes_max)
             site.note_writes()  # its consumers remember each write that they ignore until they are read
+
+    def _review(self) -> None:
+        with self._pipeline.lock:
+            if self._config is not self._pipeline.config:
+                return
+            self._note_changes()
+            barred, in_the_way = self._audiences.barred_pairs(), dict[str, list[Name]]()
+            for site in self._sites.values():
+                for system, row in site.links.references_in_the_way():
+                    in_the_way.setdefault(system, []).append(row)
+            for system, site in self._sites.items():
+                if self._audiences.readiness(system) == "ready":
+                    site.review(barred.get(system, []), in_the_way.get(system, []))
 
     # -- the hub's changes
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.relay.dangling import DANGLING
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.relay.test_own_rows import CUSTOMERS, SALES, all_rows, long, move
@@ -120,7 +121,9 @@ def test_another_branch_cannot_take_the_key_of_a_missing_parent_until_the_refere
     company.tills[1].run(UNCHECKED, f"INSERT INTO {child}")
     clock.sleep(3)
     company.tills[2].run("INSERT INTO customer VALUES ('c9', 2, '', 0)")
-    assert "branch2 has made to customer:c9" in refusal(company)
+    assert "branch2 has made to customer:c9, since a row of branch1" in refusal(company)
+    until(lambda: f"branch1 has made {child.split()[0]}:x refer" in " ".join(company.warnings()), 120, every=5)
+    assert "Undo" not in refusal(company) and ":x " not in all_rows(company, 2)
     assert company.erp.rows(CUSTOMERS) == [("c1", 0), ("c2", 0)]
     company.tills[1].run(f"UPDATE {child.split()[0]} SET customer = 'c1'")
     company.has(0, CUSTOMERS, [("c1", 0), ("c2", 0), ("c9", 0)], seconds=120)
@@ -142,6 +145,21 @@ def test_a_row_does_not_follow_a_parent_that_the_office_enters_later_for_another
     until(lambda: not company.warnings(), 120, every=5, what=company.warnings)
     assert [till.rows(SALES) for till in company.tills.values()] == ([[], [("x",)]] if is_right else [[("x",)], []])
     assert "secret-9@" not in all_rows(company, 1)
+
+
+@long
+@pytest.mark.parametrize("is_corrected", [True, False])
+def test_the_office_can_move_a_row_to_a_parent_that_its_branch_has_missed_before(company, is_corrected):
+    company.sell(1, "y")
+    company.tills[1].run(UNCHECKED, "INSERT INTO sale VALUES ('x', 'c9', '')")
+    clock.sleep(3)
+    if is_corrected:
+        company.tills[1].run("DELETE FROM sale WHERE code = 'x'")
+    clock.sleep(70)
+    assert len(list(company.store.bucket.keys(DANGLING))) == (not is_corrected)
+    company.erp.run("INSERT INTO customer VALUES ('c9', 2, '', 0)", "UPDATE sale SET customer = 'c9' WHERE code = 'y'")
+    company.has(2, SALES, [("y",)], seconds=20)
+    company.has(1, SALES, [] if is_corrected else [("x",)])
 
 
 @long

@@ -68,9 +68,9 @@ class Reach(NamedTuple):
     addresses: set[str]
     references: set[str]
     dangling: set[str]  # those of the references that lead to no row
-    rows: set[
-        Name
-    ]  # the new parents, and the rows that have the addresses, would newly follow, or are barred from them
+    # The new parents, and the rows that have the addresses, would newly follow, or are barred from them.
+    rows: set[Name]
+    barred: dict[Name, str]  # the last of those, each with the site that has made it refer to the address
 
 
 class Graph:
@@ -104,6 +104,9 @@ class Graph:
         query = "SELECT DISTINCT entity, key FROM reference CROSS JOIN node ON id = child WHERE name = ?"
         return self._run(query, (address,)).fetchall()
 
+    def is_barred(self, site: str, address: str) -> bool:
+        return bool(self._run("SELECT 1 FROM bar WHERE name = ? AND site = ? LIMIT 1", (address, site)).fetchone())
+
     def barred_pairs(self, address: str) -> list[tuple[str, Name, Name]]:
         """Return each site with a child and a parent that only a bar on this address keeps apart."""
         query = """SELECT site, c.entity, c.key, p.entity, p.key FROM address CROSS JOIN bar USING (name)
@@ -125,11 +128,10 @@ class Graph:
         is_adopted = may_be_own and not self._run(query, (id, site)).fetchone()
         for address in node.addresses if is_adopted else addresses:
             rows.update(self._run(FOLLOWERS, (address,)))
-        for address in addresses:
-            rows.update(
-                self._run("SELECT entity, key FROM bar CROSS JOIN node ON id = child WHERE name = ?", (address,))
-            )
-        return Reach(addresses, references, {name for name in references if not named[name]}, rows - {(entity, key)})
+        query = "SELECT entity, key, site FROM bar CROSS JOIN node ON id = child WHERE name = ?"
+        barred = {row[:2]: row[2] for address in sorted(addresses) for row in self._run(query, (address,))}
+        dangling = {name for name in references if not named[name]}
+        return Reach(addresses, references, dangling, rows.union(barred) - {(entity, key)}, barred)
 
     def update(self, entity: str, nodes: Mapping[str, Node | None]) -> dict[Name, Sites]:
         """Take the present state of some rows.  Returns the sites for which a row has become a member, or ceased to."""

@@ -65,6 +65,11 @@ class RowReader:
         sites = matching(entity, row) if shape.rules[entity].is_divided else (EVERY_SITE,)
         return Node(sites, "", addresses, references)
 
+    def referring_fields(self, shape: Shape, entity: str, row: Row) -> list[tuple[str, Texts]]:
+        """Return the address of each of a row's parents, with the fields that refer to it."""
+        parents = ((join, join.values_in(row)) for join in shape.joins[entity])
+        return [(self._address(join, found), join.fields) for join, found in parents if found]
+
     def _address(self, join: Join, values: Texts) -> str:
         if join.parent in self._ignoring_case:
             values = tuple(each.rstrip(" ").casefold() for each in values)
