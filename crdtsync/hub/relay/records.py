@@ -10,7 +10,7 @@ A record that leaves the subset stays in the site's bucket until the site has re
 
 A deleted record has no values, and stays.  So does, for a while, a record that a restored office finds at a site only
 by its grant.  The office's records are too old to say whose it is, until the recovery has decided them.
-Since it may be another site's, the site gets neither the office's links to it nor the conflict of its held row.
+Since it may be another site's, the site gets no later version, none of the office's links, and no held row's conflict.
 """
 
 from __future__ import annotations
@@ -88,7 +88,9 @@ class Records:
             if found.record is None:
                 self._lacks(entity, found, outcome)
             elif found.key in members:
-                self._put(entity, found, due[found.key], None, outcome)
+                has_missed_changes = (entity, found.key) in self._recovered
+                self._recovered.pop((entity, found.key), None)
+                self._put(entity, found, [] if has_missed_changes else due[found.key], None, outcome)
                 outcome.writes |= self._grant(entity, found)
                 outcome.followed[found.key] = False
             elif not is_live(found.record):
@@ -197,7 +199,7 @@ class Records:
     def _keep_for_recovery(self, entity: str, found: _Found, logged: Logged, outcome: Outcome) -> None:
         self._recovered[entity, found.key] = None
         outcome.writes |= self._links.grants.issue(entity, found.key, is_recovered=True)
-        if not is_live(found.copy) or self._awaits_merge(entity, found, found.copy):
+        if not is_live(found.copy):  # only once, since the office goes on merging a record that is not held
             self._put_record(entity, found, logged, None, outcome)
 
     def _end_staleness(self, entity: str, found: _Found) -> None:
