@@ -74,20 +74,26 @@ def test_a_branch_goes_on_once_it_has_dropped_the_early_column(company):
     await_health(company)
 
 
-def test_a_branch_that_adds_the_column_while_it_is_away_does_not_empty_the_counter_a_second_time(company):
+@pytest.mark.parametrize("amount", [0, 2])
+def test_a_branch_that_adds_the_column_while_it_is_away_does_not_empty_the_counter_a_second_time(company, amount):
     run(company, range(3), DROP)
     company.cut_off(1)
     run(company, [0], ADD)
     give_points(company, 0, 1)
     give_points(company, 2, 4)
     run(company, [1], ADD)
+    give_points(company, 1, amount)
     company.cluster.heal()
-    all_have(company, 705)
+    if amount:
+        clock.sleep(30)
+        assert company.erp.rows(POINTS) == [(705,)]
+        add_to_start(company, amount)
+    all_have(company, 705 + amount)
     await_health(company)
 
 
-@pytest.mark.parametrize("own", [[], [DROP, ADD]], ids=["keeps its column", "migrates too"])
-def test_a_branch_that_is_away_during_the_whole_migration_loses_no_change(company, own):
+def migrate_while_away(company, *own):
+    """The first branch runs its `own` statements.  Each database then gives points, and that branch 2 of the 7."""
     company.cut_off(1)
     run(company, [0], DROP)
     run(company, [0], ADD)
@@ -95,11 +101,20 @@ def test_a_branch_that_is_away_during_the_whole_migration_loses_no_change(compan
     for number in range(3):
         give_points(company, number, 2**number)
     company.cluster.heal()
-    if own:
-        clock.sleep(30)
-        answer(company, "hub")
-        clock.sleep(30)
-        assert company.tills[1].rows(POINTS) == [(702,)]
-        add_to_start(company, 2)
+
+
+def test_a_branch_that_keeps_its_column_while_it_is_away_during_the_whole_migration_loses_no_change(company):
+    migrate_while_away(company)
+    all_have(company, 707)
+    await_health(company)
+
+
+def test_a_person_has_to_add_the_changes_of_a_branch_that_has_run_the_whole_migration_while_it_was_away(company):
+    migrate_while_away(company, DROP, ADD)
+    clock.sleep(30)
+    answer(company, "hub")
+    clock.sleep(30)
+    assert company.tills[1].rows(POINTS) == [(702,)]
+    add_to_start(company, 2)
     all_have(company, 707)
     await_health(company)

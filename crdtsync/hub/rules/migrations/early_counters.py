@@ -29,23 +29,24 @@ class EarlyCounters:
         """Return the hold of a table that the flow reads."""
         if not self._config.site or (reader := self._config.model_of(flow)) is None:
             return None
-        earlier = earlier if _is_such(earlier) else None
+        earlier = earlier if _is_for_early_counter(earlier) else None
         returned = sql.fields_from(flow, [each.name for each in changes if each.kind in RETURNS])
-        fields = {name for name in returned if name in flow.fields and flow.fields[name].merge == "sum"}
-        fields = fields.union(earlier.lost_fields if earlier else ()).intersection(sql.fields_from(flow, now.columns))
-        if not fields or (model := load_model(self._store, reader.system, reader.resource)) is None:
+        counters = {name for name in returned if name in flow.fields and flow.fields[name].merge == "sum"}
+        counters.update(earlier.lost_fields if earlier else ())
+        present = counters.intersection(sql.fields_from(flow, now.columns))
+        if not present or (model := load_model(self._store, reader.system, reader.resource)) is None:
             return None
-        if not (early := sorted(fields.intersection(sql.fields_from(reader, model.dropped_columns)))):
+        if not (early := sorted(present.intersection(sql.fields_from(reader, model.dropped_columns)))):
             return earlier if reason_to_wait(self._store, "rely on records", [reader]) else None
         columns = ", ".join(map(reader.column_for, early))
         advice = f"Add {columns} in {reader.system} too, or drop it in {flow.system}."
         return Hold(conditions.EARLY_COUNTER.name, now.name, advice, tuple(early))
 
     def has_ended(self, hold: Hold | None, flow: Flow) -> bool:
-        """Return whether this is such a hold, and its cause is gone."""
-        own = load_model(self._store, flow.system, hold.table) if hold and _is_such(hold) else None
+        """Return whether a hold is for an early counter, and its cause is gone."""
+        own = load_model(self._store, flow.system, hold.table) if hold and _is_for_early_counter(hold) else None
         return own is not None and self.hold_after(hold, flow, (), own) is None
 
 
-def _is_such(hold: Hold | None) -> bool:
+def _is_for_early_counter(hold: Hold | None) -> bool:
     return hold is not None and hold.condition == conditions.EARLY_COUNTER.name
