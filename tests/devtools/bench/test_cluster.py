@@ -58,7 +58,8 @@ def test_default_is_the_measurement_of_the_targets(tmp_path: Path, monkeypatch: 
     assert [(task.system, task.params) for task in fake.tasks] == expected
     rows = [" ".join(line.split()) for line in done.err.splitlines() if line.startswith("G")]
     assert [row[:2] for row in rows] == ["G1", "G2", "G3", "G4"]
-    assert all(row.endswith("Loro 1/s 1 ≥ 1.2 ≥ 3 3: 1 to 1 no") for row in rows)
+    for row, floor in zip(rows, (2, 2, 2, 2.4), strict=True):
+        assert row.endswith(f"Loro 1/s 1 ≥ {floor} ≥ 4 3: 1 to 1 no")
     assert "Loro keeps nothing on disk, and its map stands in for the set." in done.err
 
 
@@ -76,7 +77,7 @@ def test_suite_judges_each_type_by_its_own_figures_and_checks(tmp_path: Path, mo
     done = call(*command)
     assert done.code == 0 and "G1, G2, G3, G4: Loro keeps nothing on disk, and its map stands in" in done.err
     rows = [(row.target.id, row.ratio, row.floor_met, row.met) for row in verdicts(latest(tmp_path))]
-    assert rows == [("G1", 1, False, "no"), ("G2", 2, True, "no"), ("G3", 3, True, "yes"), ("G4", 4, True, "yes")]
+    assert rows == [("G1", 1, False, "no"), ("G2", 2, True, "no"), ("G3", 3, True, "no"), ("G4", 4, True, "yes")]
     wrong = "orset"
     done = call(*command)
     assert done.code == 5 and "WRONG: OR-sets: it is right" in done.err
