@@ -13,7 +13,7 @@ import msgspec
 
 from crdtsync.clocks.vector import missing
 from crdtsync.config import Config
-from crdtsync.errors import BadTransfer, EnvironmentFault, MembershipMisuse, PeerFault
+from crdtsync.errors import BadTransfer, EnvironmentFault, MembershipMisuse, Overloaded, PeerFault
 from crdtsync.membership.clusters import restored_id
 from crdtsync.membership.placement import HELD, Placement
 from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, Ballot, Holding, MemberRecord
@@ -654,7 +654,10 @@ class Engine:
     def _local_fault(self, link: Link, message: m.Message, error: EnvironmentFault) -> None:
         """Handle a local fault, such as a full disk, by aborting the incoming transfer as "busy"."""
         ctx = self.ctx
-        ctx.count(error)
+        if isinstance(error, Overloaded):  # flow control, which any burst can cause; a failed checkpoint is logged
+            ctx.counters[error.counter] += 1
+        else:
+            ctx.count(error)
         if not isinstance(message, m.Part):
             return
         asked = self.transfers.asked.get(message.bucket)

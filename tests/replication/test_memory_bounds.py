@@ -55,6 +55,16 @@ def test_pushes_are_refused_until_a_checkpoint_frees_memory() -> None:
     assert len(reader.live()) == 201
 
 
+def test_a_push_that_has_to_wait_for_a_checkpoint_is_counted_and_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    cluster, (writer, reader) = mesh(2, dirty_bytes_max=20_000)
+    for turn in range(4):
+        fill(writer, 30, f"k{turn}")
+        writer.store.checkpoint()
+        cluster.run(0.01)
+    assert reader.engine.ctx.counters["overloaded"] > 0 and aborts(cluster, "busy") > 0
+    assert "waiting for a checkpoint" not in caplog.text
+
+
 def test_nothing_is_pulled_until_a_checkpoint_frees_memory() -> None:
     cluster, (server, reader) = mesh(2, dirty_bytes_max=20_000)
     cluster.cut("n0", "n1")
