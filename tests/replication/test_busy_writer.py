@@ -37,6 +37,32 @@ def test_rows_that_are_overwritten_behind_a_large_push_are_sent_once() -> None:
     assert [part.rows.count for part in pushes(cluster, "n0", "n1")] == [ROWS, ROWS]
 
 
+@pytest.mark.parametrize(("names", "is_collected"), [("aa", True), ("ab", False)], ids=["overwritten", "distinct"])
+def test_the_next_push_is_collected_longer_only_after_one_of_overwritten_rows(names: str, is_collected: bool) -> None:
+    cluster, (writer, _) = mesh(2, pull_interval=100.0)
+    cluster.delay = FAR
+    for name in names:
+        write_many(writer, name)
+    cluster.run(2.5 * FAR)
+    assert cluster.equal()
+    write_many(writer, "a")
+    cluster.run(2 * FAR)
+    assert cluster.equal() != is_collected
+    cluster.until(cluster.equal, 4 * FAR)
+    assert len(pushes(cluster, "n0", "n1")) == 2 and not sent(cluster, m.Pull)
+
+
+def test_a_single_write_does_not_wait_after_a_push_of_overwritten_rows() -> None:
+    cluster, (writer, _) = mesh(2)
+    cluster.delay = FAR
+    write_many(writer)
+    write_many(writer)
+    cluster.run(2.5 * FAR)
+    writer.add("k", "single")
+    cluster.run(DELAY)
+    assert [part.rows.count for part in pushes(cluster, "n0", "n1")] == [ROWS, 1]
+
+
 def test_a_single_write_does_not_wait_for_a_large_push() -> None:
     cluster, (writer, _) = mesh(2)
     cluster.delay = FAR

@@ -16,7 +16,8 @@ that arrives before its base waits briefly in the reorder buffer, since the base
 is in flight to a peer, small pushes continue, and larger ones wait until half of it has arrived.
 
 A busy writer is paced by its fastest peer, as in Nagle's algorithm: while every peer has a large push to acknowledge,
-the next large one waits. A row that is overwritten meanwhile is then read, sent and merged only once.
+the next large one waits. A row that is overwritten meanwhile is then read, sent and merged only once. If that has
+happened to many rows of a push, the next one is collected for a little longer than its acknowledgement takes.
 Such a push may be larger for a peer that has just proved fast, since a pull would be read for that peer alone, and
 would repeat what other nodes are pushing to it.
 """
@@ -44,6 +45,9 @@ GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a 
 GRACE_FAN_OUT = 0.002  # the same in a large cluster, where most events arrive by pull
 GRACE_BUSY = 0.5  # the same in a full mesh for a busy bucket, whose pushes are collected and take long to arrive
 GRACE_DELIVERIES = 3  # or this many times as long as a large push to the peer has just taken, up to BUSY_SECONDS
+# After a large push with fewer rows per event than OVERWRITTEN, the next one waits COLLECT_DELIVERIES times as long as
+# it has taken, up to COLLECT_MAX seconds. Peers wait that much longer before they pull.
+OVERWRITTEN, COLLECT_DELIVERIES, COLLECT_MAX = 0.8, 2, 0.25
 BUSY_SECONDS = 2.0  # how long a bucket counts as busy after this node has dealt with a large push
 # The limits on pushes grow, by up to this factor, to what a peer takes in this time at the rate it has just shown.
 WINDOW_GROWTH_MAX, WINDOW_SECONDS = 4, 5.0
@@ -69,6 +73,8 @@ class Delivery(NamedTuple):
     size: int  # bytes of its rows
     seconds: float  # until the acknowledgement
     ended_at: float
+    bucket: str
+    collect_until: float  # when the bucket's next large push may follow
 
 
 class Gossip:
@@ -89,6 +95,7 @@ class Gossip:
         self.push_at, self.last_push = NEVER, float("-inf")
         self.busy_until: dict[str, float] = {}  # by bucket
         self.deliveries: dict[str, Delivery] = {}  # the latest, by node
+        self.collected: dict[str, float] = {}  # bucket -> when the push that is being collected is due
         self.for_spokes: set[str] = set()  # buckets with something to push to the spokes
         self.spokes_at = float("-inf")  # the earliest time for that
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
@@ -180,13 +187,26 @@ class Gossip:
                 self._advertise_later(bucket, ctx.store.node)
             else:
                 ready.append((peer, capped(believed, clock)))  # peers that are ahead in different ways share a base
+        due = NEVER
         for peer, base in ready:
-            if peer.in_flight_bytes <= SMALL or not _should_collect(peer, bucket, events_missing(base, clock)):
+            due = min(due, self._collect_until(peer, bucket, events_missing(base, clock)))
+            if due <= ctx.now:
                 self._push_now(bucket, ready, clock)
                 return
+        if due < NEVER:
+            self.collected[bucket] = due
         for peer, _ in ready:
             peer.waiting.add(bucket)
             self.busy_until[bucket] = ctx.now + BUSY_SECONDS
+
+    def _collect_until(self, peer: Peer, bucket: str, events: int) -> float:
+        """Return when a push of so many events is due. NEVER: not before the peer has acknowledged a large one."""
+        if events <= LIGHT_EVENTS:
+            return self.ctx.now
+        if any(push.size > SMALL for push in peer.in_flight.get(bucket, {}).values()):
+            return NEVER
+        delivery = self.deliveries.get(peer.node)
+        return delivery.collect_until if delivery is not None and delivery.bucket == bucket else self.ctx.now
 
     def _push_now(self, bucket: str, ready: list[tuple[Peer, Clock]], clock: Clock) -> None:
         """Read and send each peer's push. Peers with the same base share one chunk."""
@@ -274,7 +294,8 @@ class Gossip:
         size = part.rows.size()
         if size > SMALL:
             self.busy_until[bucket] = ctx.now + BUSY_SECONDS
-        peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, size))
+        rows_per_event = part.rows.count / max(events_missing(part.base, part.target), 1)
+        peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, size, rows_per_event))
         ctx.counters["pushes"] += 1
         ctx.counters["rows_sent"] += part.rows.count
         ctx.counters["row_bytes_sent"] += size  # "bytes_sent" is the transport's total
@@ -287,7 +308,9 @@ class Gossip:
             if credit.transfer in in_flight:
                 push, now = in_flight[credit.transfer], self.ctx.now
                 if push.size > SMALL:
-                    self.deliveries[peer.node] = Delivery(push.size, now - push.sent_at, now)
+                    seconds = now - push.sent_at
+                    pause = min(COLLECT_DELIVERIES * seconds, COLLECT_MAX) if push.rows_per_event < OVERWRITTEN else 0
+                    self.deliveries[peer.node] = Delivery(push.size, seconds, now, bucket, now + pause)
                     self.busy_until[bucket] = now + BUSY_SECONDS
                 peer.acknowledged(bucket, credit.transfer)
                 if bucket in peer.waiting:
@@ -455,7 +478,7 @@ class Gossip:
             return self.ctx.jitter(GRACE_MESH)
         delivery = self._recent_delivery(peer.node)
         taken = 0.0 if delivery is None else delivery.seconds
-        return self.ctx.jitter(min(max(GRACE_DELIVERIES * taken, GRACE_BUSY), BUSY_SECONDS))
+        return COLLECT_MAX + self.ctx.jitter(min(max(GRACE_DELIVERIES * taken, GRACE_BUSY), BUSY_SECONDS))
 
     def on_peer_clock(self, peer: Peer, bucket: str) -> None:
         """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
@@ -568,11 +591,13 @@ class Gossip:
         self.behind.clear()
         self.parked.clear()
         self.news.clear()
+        self.collected.clear()
         self.push_at = self.advertise_at = NEVER
 
     # -- timers
     def due(self) -> float:
         push_at = min(self.push_at, self.spokes_at) if self.for_spokes else self.push_at
+        push_at = min(push_at, *self.collected.values()) if self.collected else push_at
         return min(push_at, self.advertise_at, self.pull_at, self._pulls_due() if self.behind else NEVER)
 
     def _pulls_due(self) -> float:
@@ -585,6 +610,9 @@ class Gossip:
         if self.pull_at <= now:
             self.pull_at = now + self.ctx.jitter(self.ctx.settings.pull_interval)
             self._anti_entropy()  # first, so that what it finds is pushed and pulled in this tick
+        for bucket in [bucket for bucket, due in self.collected.items() if due <= now]:
+            del self.collected[bucket]
+            self.local([bucket])
         if self.push_at <= now:
             self.flush()
         if self.for_spokes and self.spokes_at <= now:
@@ -616,11 +644,6 @@ class Gossip:
             if any(max(push.sent_at, moved_at) < self.ctx.now - patience for push in in_flight.values()):
                 self.ctx.counters["pushes_lost"] += 1
                 peer.disbelieve(bucket)
-
-
-def _should_collect(peer: Peer, bucket: str, events: int) -> bool:
-    """Return whether a push of so many events should wait until the peer has acknowledged a large one."""
-    return events > LIGHT_EVENTS and any(push.size > SMALL for push in peer.in_flight.get(bucket, {}).values())
 
 
 def _behind(base: Clock, clock: Clock) -> Clock:
