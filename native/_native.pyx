@@ -25,7 +25,7 @@ Storage:
     memtable    batched memtable lookups and inserts
     objects     the object cache
     table       encoding and reading entries of the row table
-    entries     sorted key-value pairs for a checkpoint
+    entries     key-value pairs without Python objects, for checkpoints and deltas
     blocks      adjacent entries packed into one LMDB value
     expiry      indexing deadlines, and removing expired keys
     tombstones  the loops of garbage collection
@@ -64,6 +64,7 @@ from cpython.long cimport PyLong_AsLongLongAndOverflow, PyLong_AsUnsignedLongLon
 from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc, PyMem_Realloc
 from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from cpython.object cimport PyObject
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from cpython.ref cimport Py_DECREF, Py_INCREF, Py_XDECREF
 from cpython.time cimport PyTime_PerfCounterRaw, PyTime_TimeRaw
 from cpython.tuple cimport PyTuple_GET_ITEM, PyTuple_GetItem

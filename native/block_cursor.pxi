@@ -54,39 +54,45 @@ cdef class BlockCursor:
         the last of every PASSED_MAX consecutive ones, which bounds the time of a call.
         """
         cdef list found = []
+        cdef Entries listing = Entries() if packed else None
         cdef unsigned char[BLOCK_KEY_MAX] room
         cdef BlockItem item
-        cdef bytes image
+        cdef BlockText rowkey, image
+        cdef bytes field
         cdef Py_ssize_t passed = 0
         cdef bint may_pass
         cdef Known known
         open_known(&known, clock)
-        while PyList_GET_SIZE(found) < most and size > 0 and self.current():
+        while most > 0 and size > 0 and self.current():
             if packed and (record := self.take_record(key_max)) is not None:
-                size -= unpacked_size(record)
-                found.append(record)
+                listing.put(record[0], record[1])
+                most, size = most - 1, size - unpacked_size(listing, listing.size - 1)
                 continue
-            may_pass, image = clock is not None and passed + 1 < PASSED_MAX, None
+            may_pass, field, image = clock is not None and passed + 1 < PASSED_MAX, None, text_from(NULL, 0)
             if self.is_packed():
                 item.key = self.inner_key(room)
                 if not has_intact_rows(&self.opened):
                     break
                 if not (may_pass and knows(&known, self.opened.actor, self.opened.fields[self.inner].seq)):
-                    image = field_image(&self.opened, self.inner)
+                    field = field_image(&self.opened, self.inner)
+                    image = block_text(field)
             elif not (self.read_stored(room, &item) and is_plain_row(item.key, item.value)):
                 break
             elif not may_pass or is_newer(&known, item.value.data + 5, item.value.size - 5):
-                image = block_bytes(text_from(item.value.data + 5, item.value.size - 5))
+                image = text_from(item.value.data + 5, item.value.size - 5)
             if <Py_ssize_t>item.key.size >= key_max:
                 break
             self.advance()
-            if image is None:
+            if image.data == NULL:
                 passed += 1
                 continue
-            passed = 0
-            size -= <Py_ssize_t>item.key.size + 5 + PyBytes_GET_SIZE(image)
-            found.append(row_pair(block_bytes(text_from(item.key.data + PREFIX, item.key.size - PREFIX)), image))
-        return found
+            passed, most, size = 0, most - 1, size - <Py_ssize_t>(item.key.size + 5 + image.size)
+            rowkey = text_from(item.key.data + PREFIX, item.key.size - PREFIX)
+            if packed:
+                put_pair(listing, rowkey, image)
+            else:
+                found.append(row_pair(block_bytes(rowkey), block_bytes(image) if field is None else field))
+        return listing if packed else found
 
     cdef tuple take_record(self, Py_ssize_t key_max):
         """Move past the current item and return it, if it is unread, in range and can be a packed record."""

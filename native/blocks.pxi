@@ -72,6 +72,25 @@ cdef inline bytes block_bytes(BlockText text):
     return PyBytes_FromStringAndSize(<const char*>text.data, text.size)
 
 
+cdef inline BlockText key_in(Entries entries, Py_ssize_t number) noexcept:
+    """Return the key of an entry. It is valid until the next entry is added."""
+    return text_from(entries.data + entries.entries[number].at, entries.entries[number].key)
+
+
+cdef inline BlockText value_in(Entries entries, Py_ssize_t number) noexcept:
+    """Like `key_in`, for the value."""
+    cdef const Entry* entry = &entries.entries[number]
+    return text_from(entries.data + entry.at + entry.key, entry.value)
+
+
+cdef inline int put_pair(Entries entries, BlockText key, BlockText value) except -1:
+    cdef Fresh at
+    entries.make(key.size, value.size, &at)
+    memcpy(at.key, key.data, key.size)
+    memcpy(at.value, value.data, value.size)
+    return 0
+
+
 cdef inline int text_order(BlockText x, BlockText y) noexcept nogil:
     return compared(x.data, x.size, y.data, y.size)
 

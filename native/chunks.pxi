@@ -1,5 +1,8 @@
 # Receiving a chunk (`part`): validating it in one pass, remapping its actors, and merging it with local rows.
 
+cdef enum:
+    MERGED_ROWS = 512  # rows that are looked up and then merged, while they are in the processor's cache
+
 
 def part_check(
     Py_ssize_t count, bytes keys not None, bytes images not None, actors, uint64_t stamp_last, Py_ssize_t depth_max,
@@ -318,81 +321,115 @@ cdef inline uint64_t big(const unsigned char* at, int width) noexcept nogil:
 
 
 def part_rows(Py_ssize_t count, bytes keys not None, bytes images not None, list mapping not None):
-    """Return the keys and rows of a validated chunk, with actor positions remapped to local indexes."""
+    """Return the rows of a validated chunk as Entries, with actor positions remapped to local indexes."""
     cdef Cursor cursor = over(keys, 0), column = over(images, 0)
-    cdef Buffer moved
+    cdef Buffer key, moved
     cdef Image row
     cdef uint64_t length
     cdef Py_ssize_t number, start
-    cdef bytes key = b""
-    cdef list local_keys = untracked([]), local_images = untracked([])
+    cdef Entries rows = Entries()
+    open_buffer(&key)
     open_buffer(&moved)
     try:
+        rows.expect(min(count, cursor.end), column.end + 4 * cursor.end)
         for number in range(count):
-            key = next_key(&cursor, key)
+            follow_key(&cursor, &key)
             start = column.at
             take(&column, &length)
             if length > <uint64_t>(column.end - column.at):
                 fail(b"image is cut off", start)
-            parse_register(column.data + column.at, <Py_ssize_t>length, &row)
+            move_row(&moved, column.data + column.at, <Py_ssize_t>length, &row, mapping)
             column.at += <Py_ssize_t>length
-            moved.size = 0
-            reserve(&moved, 3 * row.size + 2 * VARINT_MAX)
-            move_image(&moved, &row, mapping)
-            local_keys.append(moved_key(key, row.kind == CELL, mapping))
-            local_images.append(taken(&moved))
+            put_pair(rows, text_from(key.data, key.size), text_from(moved.data, moved.size))
+            if row.kind == CELL:
+                move_tail(rows.data + rows.entries[number].at, key.size, mapping)
         if cursor.at != cursor.end:
             fail(b"trailing bytes", cursor.at)
         if column.at != column.end:
             fail(b"trailing bytes", column.at)
-        return local_keys, local_images
+        return rows
     finally:
+        close_buffer(&key)
         close_buffer(&moved)
 
 
-def rows_merge(
-    list keys not None, list current not None, list incoming not None, dict clock not None, ids, uint64_t alarm
-):
-    """Apply `row_join` to columns of rows.
+def rows_merge(BucketState bucket, Entries incoming not None, dict clock not None, ids, uint64_t alarm):
+    """Apply `row_join` to the incoming rows and those of a bucket (None: an empty one), without changing it.
 
-    Returns:
+    Needs the store's lock. Raises RowDamaged. It makes objects only for what the memtable is going to keep. Returns:
 
-    - the keys, new versions and previous versions of the rows that change, which may be the arguments themselves;
+    - the keys, new versions and previous versions of the rows that change;
     - how many of those are registers whose incoming timestamp exceeds `alarm`;
-    - the input indexes of changed registers with a conflict (`row_conflict`);
-    - the input indexes of changed rows that suggest equivocation: one dot with two contents, or an actor that
-      regresses.
+    - for each changed register with a conflict (`row_conflict`), its index in those lists and in `incoming`, as a flat
+      sequence;
+    - the key and both versions of changed rows that suggest equivocation: one dot with two contents, or an actor that
+      regresses;
+    - the incoming tombstones that find no row and are not stored.
     """
-    cdef Py_ssize_t number, count = PyList_GET_SIZE(keys), skewed = 0
-    cdef list changed = [], images = [], before = [], conflicts = [], suspects = []
-    cdef bytes old, image
-    cdef object new
+    cdef Py_ssize_t number, at, skewed = 0
+    cdef Py_ssize_t[2] places
+    cdef list changed = untracked([]), images = untracked([]), before = untracked([]), suspects = [], unstored = []
+    cdef list keys = None, current = None
+    cdef bytes old, new
+    cdef BlockText image
+    cdef Buffer conflicts
     cdef Image cur, inc
-    cdef bint as_given = True  # every row so far is taken unchanged, so the results are still the arguments
-    if PyList_GET_SIZE(current) != count or PyList_GET_SIZE(incoming) != count:
-        raise ValueError("lists differ in length")
-    for number in range(count):
-        old = current[number]
-        image = incoming[number]
-        new = join_parsed(old, image, clock, ids, &cur, &inc)
-        if as_given and new is not image:
-            as_given, changed, images, before = False, keys[:number], incoming[:number], current[:number]
-        if new is None:
-            continue
-        if not as_given:
-            changed.append(keys[number])
+    cdef Known known
+    open_known(&known, clock)
+    open_buffer(&conflicts)
+    try:
+        for number in range(incoming.size):
+            at = number % MERGED_ROWS
+            if at == 0:
+                keys = keys_shared(incoming, number, number + MERGED_ROWS, {} if bucket is None else bucket.active.loose)
+                current = [None] * len(keys) if bucket is None else layer_find(bucket, keys)
+            old, image = current[at], value_in(incoming, number)
+            parse_register(image.data, image.size, &inc)
+            new = join_row(old, &cur, &inc, &known, ids)
+            if new is None:
+                if old is None and dead(&inc):
+                    unstored.append(image_bytes(&inc))
+                continue
+            skewed += inc.kind == LATEST and inc.latest.stamp > alarm
+            if old is not None and conflict(&cur, &inc):
+                places[0], places[1] = PyList_GET_SIZE(changed), number
+                reserve(&conflicts, sizeof(places))
+                put_bytes(&conflicts, <const unsigned char*>places, sizeof(places))
+            if old is not None and is_suspect(&cur, &inc):
+                suspects.append((keys[at], old, image_bytes(&inc)))
+            changed.append(keys[at])
             images.append(new)
             before.append(old)
-        if inc.kind == LATEST and inc.latest.stamp > alarm:
-            skewed += 1
-        if old is not None:
-            if conflict(&cur, &inc):
-                conflicts.append(number)
-            if is_suspect(&cur, &inc):
-                suspects.append(number)
-    if as_given:
-        changed, images, before = keys, incoming, current
-    return changed, images, before, skewed, conflicts, suspects
+        clashes = memoryview(taken(&conflicts)).cast("n") if conflicts.size else ()
+        return changed, images, before, skewed, clashes, suspects, unstored
+    finally:
+        close_buffer(&conflicts)
+
+
+cdef list keys_shared(Entries entries, Py_ssize_t start, Py_ssize_t stop, dict rows):
+    """Return the keys at indexes range(start, stop). Most that `rows` has already are its own objects."""
+    cdef Py_hash_t hashes[DICT_PROBES]
+    cdef unsigned char which[DICT_PROBES]
+    cdef const dict_entry* found[DICT_PROBES]
+    cdef Py_ssize_t at, count
+    cdef BlockText key
+    cdef bint probed
+    cdef list keys = untracked([])
+    stop = min(stop, entries.size)
+    while start < stop:
+        count = min(<Py_ssize_t>DICT_PROBES, stop - start)
+        for at in range(count):
+            key = key_in(entries, start + at)
+            hashes[at], which[at] = bytes_hash(key.data, key.size), <unsigned char>at
+        probed = dict_probe(<PyObject*>rows, hashes, which, count, found)
+        for at in range(count):  # creating bytes runs no Python code, so the dict's entries stay valid
+            key = key_in(entries, start + at)
+            if probed and found[at] != NULL and is_owned_bytes(found[at].key) and not text_order(text_in(found[at].key), key):
+                keys.append(<object>found[at].key)
+            else:
+                keys.append(block_bytes(key))
+        start += count
+    return keys
 
 
 cdef bint is_suspect(const Image* mine, const Image* theirs) noexcept nogil:

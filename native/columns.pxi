@@ -32,31 +32,49 @@ cdef inline void hint_pairs(list rows, Py_ssize_t number) noexcept:
             hint_object(PyTuple_GET_ITEM(<object>pair, 1))
 
 
-def rows_pack(list rows not None, dict positions not None):
-    """Return the (keys, images) columns, with actors mapped to positions. Raises ValueError if one has none."""
-    cdef Buffer keys, images, moved
-    cdef bytes key, image, previous = b""
+cdef inline Entries as_entries(rows):
+    return rows if type(rows) is Entries else Entries(list(rows))
+
+
+def rows_pack(rows not None, dict positions not None, Py_ssize_t start=0, Py_ssize_t stop=PY_SSIZE_T_MAX):
+    """Return the (keys, images) columns, with actors mapped to positions. Raises ValueError if one has none.
+
+    `rows` are Entries or a list of pairs, of which it packs those at indexes range(start, stop).
+    """
+    cdef Entries entries = as_entries(rows)
+    cdef Buffer keys, images, moved, one, other
+    cdef Buffer* key = &one
+    cdef Buffer* previous = &other
+    cdef BlockText text
     cdef Image row
     cdef Py_ssize_t number
     open_buffer(&keys)
     open_buffer(&images)
     open_buffer(&moved)
+    open_buffer(&one)
+    open_buffer(&other)
     try:
-        for number, (key, image) in enumerate(rows):
-            hint_pairs(rows, number)
-            move_row(&moved, image, &row)
-            key = moved_key(key, row.kind == CELL, positions)
-            move_image(&moved, &row, positions)
-            append_key(&keys, previous, key)
+        for number in range(max(start, 0), min(stop, entries.size)):
+            entries.hint_ahead(number)
+            text = value_in(entries, number)
+            move_row(&moved, text.data, text.size, &row, positions)
             reserve(&images, VARINT_MAX + moved.size)
             put(&images, <uint64_t>moved.size)
             put_bytes(&images, moved.data, moved.size)
-            previous = key
+            text, key.size = key_in(entries, number), 0
+            reserve(key, text.size)
+            put_bytes(key, text.data, text.size)
+            if row.kind == CELL:
+                move_tail(key.data, key.size, positions)
+            append_key(&keys, previous.data, previous.size, key.data, key.size)
+            key, previous = previous, key
         return taken(&keys), taken(&images)
     finally:
         close_buffer(&keys)
         close_buffer(&images)
         close_buffer(&moved)
+        close_buffer(&one)
+        close_buffer(&other)
 
 
 def rows_unpack(Py_ssize_t count, bytes keys not None, bytes images not None, actors):
@@ -85,45 +103,28 @@ def rows_unpack(Py_ssize_t count, bytes keys not None, bytes images not None, ac
     return rows
 
 
-def rows_remap(list rows not None, list mapping not None):
-    """Map the actor positions in row keys and rows to local indexes."""
-    cdef Buffer moved
-    cdef bytes key, image
-    cdef Image row
-    cdef list out = []
-    open_buffer(&moved)
-    try:
-        for key, image in rows:
-            move_row(&moved, image, &row)
-            key = moved_key(key, row.kind == CELL, mapping)
-            move_image(&moved, &row, mapping)
-            if moved.size == row.size and memcmp(moved.data, row.data, row.size) == 0:
-                out.append((key, image))
-            else:
-                out.append((key, taken(&moved)))
-        return out
-    finally:
-        close_buffer(&moved)
-
-
-def rows_actors(list rows not None):
-    """Return every actor that the rows mention. A row's context lists all of its actors."""
+def rows_actors(rows not None, Py_ssize_t start=0, Py_ssize_t stop=PY_SSIZE_T_MAX):
+    """Return every actor that the rows of `rows_pack` mention. A row's context lists all of its actors."""
+    cdef Entries entries = as_entries(rows)
     cdef Image row
     cdef Walk walk
-    cdef bytes image
+    cdef Cursor cursor
+    cdef BlockText image
     cdef set actors = set()
-    cdef uint64_t added = ACTOR_MAX + 1
+    cdef uint64_t added = 0  # one bit for each of the first 64 actors
     cdef Py_ssize_t number
-    for number, (_, image) in enumerate(rows):
-        hint_pairs(rows, number)
-        if image is None:
-            raise TypeError("image must be bytes")
-        parse_context(image, &row)
+    for number in range(max(start, 0), min(stop, entries.size)):
+        entries.hint_ahead(number)
+        image = value_in(entries, number)
+        cursor.data, cursor.at, cursor.end = image.data, 0, image.size
+        parse_head(&cursor, &row)
         walk = walk_context(&row)
         while step(&walk):
-            if walk.actor != added:
+            if walk.actor >= 64:
                 actors.add(walk.actor)
-                added = walk.actor
+            elif not added >> walk.actor & 1:
+                actors.add(walk.actor)
+                added |= <uint64_t>1 << walk.actor
     return actors
 
 
@@ -188,14 +189,13 @@ cdef int fit_row(const unsigned char* key, Py_ssize_t size, int kind, const Imag
     return 0
 
 
-cdef int move_row(Buffer* out, bytes image, Image* row) except -1:
-    """Parse the next row, and prepare `out` for its remapped copy."""
-    if image is None:
-        raise TypeError("image must be bytes")
-    parse_register(<const unsigned char*>PyBytes_AS_STRING(image), PyBytes_GET_SIZE(image), row)
+cdef inline int move_row(Buffer* out, const unsigned char* data, Py_ssize_t size, Image* row, positions) except -1:
+    """Parse a row, and replace the content of `out` by its remapped copy."""
+    parse_register(data, size, row)
     out.size = 0
     # A remapped actor can grow from one byte to five, and every entry has at least two bytes.
-    return reserve(out, 3 * row.size + 2 * VARINT_MAX)
+    reserve(out, 3 * row.size + 2 * VARINT_MAX)
+    return move_image(out, row, positions)
 
 
 cdef int move_image(Buffer* out, Image* row, object positions) except -1:

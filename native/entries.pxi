@@ -1,4 +1,5 @@
-# Sorted key-value pairs that a commit writes to, or deletes from, one database of the row table.
+# Key-value pairs without Python objects: the changes of a commit to one database of the row table, or the rows of a
+# delta on their way into a chunk or out of it.
 
 cdef enum:
     BLOCK_LEAST = 64  # initial capacity: this many entries of this many bytes each
@@ -33,9 +34,13 @@ cdef class Entries:
     cdef unsigned char* data
     cdef Py_ssize_t size
     cdef Py_ssize_t room
-    cdef size_t used
+    cdef readonly size_t used  # bytes of all keys and values
     cdef size_t space
     cdef Py_ssize_t sorted_size  # `size` at the last sort; entries are only ever added
+
+    def __init__(self, list pairs=None):
+        if pairs is not None:
+            self.add(pairs)
 
     def __dealloc__(self):
         if self.used >= FREED_WITHOUT_GIL:
@@ -60,8 +65,16 @@ cdef class Entries:
     def add(self, list pairs not None):
         """Add keys with their values."""
         cdef bytes key, value
-        for key, value in pairs:
+        cdef Py_ssize_t number
+        for number, (key, value) in enumerate(pairs):
+            hint_pairs(pairs, number)
             self.put(key, value)
+
+    def extend(self, Entries other not None, Py_ssize_t stop):
+        """Add the entries of another list, up to index `stop`."""
+        if other is self:
+            raise ValueError("a list cannot be extended by itself")
+        self.copy(other, 0, min(stop, other.size))
 
     def add_keys(self, list keys not None):
         """Add keys with empty values."""
@@ -70,11 +83,14 @@ cdef class Entries:
             self.put(key, b"")
 
     def sort(self):
-        """Sort by key. It releases the GIL."""
+        """Sort by key. A long list releases the GIL."""
         if self.sorted_size == self.size:
             return
-        with nogil:
+        if self.size < ROWS_WITHOUT_GIL:
             sort_entries(self.entries, self.size, self.data)
+        else:
+            with nogil:
+                sort_entries(self.entries, self.size, self.data)
         self.sorted_size = self.size
 
     cdef inline void hint_ahead(self, Py_ssize_t number) noexcept nogil:
@@ -117,15 +133,26 @@ cdef class Entries:
             return None
         return PyBytes_FromStringAndSize(<const char*>self.data + self.entries[number].at, self.entries[number].key)
 
-    def pairs(self, Py_ssize_t start, Py_ssize_t stop):
+    cpdef tuple pair(self, Py_ssize_t number):
+        """Return the key and the value at an index. Raises IndexError."""
+        if not 0 <= number < self.size:
+            raise IndexError("there is no such entry")
+        return row_pair(block_bytes(key_in(self, number)), block_bytes(value_in(self, number)))
+
+    def pairs(self, Py_ssize_t start=0, Py_ssize_t stop=PY_SSIZE_T_MAX):
         """Yield the (key, value) pairs at indexes range(start, stop)."""
         cdef Py_ssize_t number
-        cdef Entry* entry
-        cdef const char* at
         for number in range(max(start, 0), min(stop, self.size)):
-            entry = &self.entries[number]
-            at = <const char*>self.data + entry.at
-            yield PyBytes_FromStringAndSize(at, entry.key), PyBytes_FromStringAndSize(at + entry.key, entry.value)
+            yield self.pair(number)
+
+    def columns(self, Py_ssize_t start=0, Py_ssize_t stop=PY_SSIZE_T_MAX):
+        """Return the keys and the values at indexes range(start, stop)."""
+        cdef list keys = untracked([]), values = untracked([])
+        cdef Py_ssize_t number
+        for number in range(max(start, 0), min(stop, self.size)):
+            keys.append(block_bytes(key_in(self, number)))
+            values.append(block_bytes(value_in(self, number)))
+        return keys, values
 
     def select(self, list ranges not None):
         """Return a copy of the entries at these indexes. It releases the GIL."""
@@ -156,13 +183,9 @@ cdef class Entries:
         return 0
 
     cdef int put(self, bytes key, bytes value) except -1:
-        cdef Fresh at
         if key is None or value is None:
             raise TypeError("keys and values must be bytes")
-        self.make(PyBytes_GET_SIZE(key), PyBytes_GET_SIZE(value), &at)
-        memcpy(at.key, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-        memcpy(at.value, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
-        return 0
+        return put_pair(self, block_text(key), block_text(value))
 
     cdef inline int make(self, Py_ssize_t key, Py_ssize_t value, Fresh* at) except -1 nogil:
         """Allocate an entry. It counts immediately, so nothing may fail before the caller has filled it."""

@@ -8,32 +8,24 @@
 
 def row_join(bytes current, bytes incoming not None, dict clock not None, ids):
     """Return the joined row, or None if nothing changes."""
-    return join_one(current, incoming, clock, ids)
-
-
-def rows_join(list current not None, list incoming not None, dict clock not None, ids):
-    """Apply `row_join` to two lists of equal length."""
-    cdef Py_ssize_t number, count = PyList_GET_SIZE(incoming)
-    cdef list joined
-    cdef object row
-    if PyList_GET_SIZE(current) != count:
-        raise ValueError("lists differ in length")
-    joined = [None] * count
-    for number in range(count):
-        row = join_one(current[number], incoming[number], clock, ids)
-        if row is not None:
-            joined[number] = row
-    return joined
+    cdef Image cur, inc
+    cdef Known known
+    open_known(&known, clock)
+    parse_register(text_of(incoming), PyBytes_GET_SIZE(incoming), &inc)
+    return join_row(current, &cur, &inc, &known, ids)
 
 
 def row_repair(bytes current, bytes incoming not None, ids):
     """Join two rows without consulting a version vector, for repair. Always returns a row."""
     cdef Image cur, inc
+    cdef Known known
+    cdef dict nothing = {}
+    open_known(&known, nothing)
     parse(incoming, &inc)
     if current is None:
         return incoming
     parse(current, &cur)
-    return join_images(current, &cur, &inc, {}, ids)
+    return join_images(current, &cur, &inc, &known, ids)
 
 
 def row_conflict(bytes current not None, bytes incoming not None):
@@ -53,35 +45,27 @@ cdef bint conflict(const Image* cur, const Image* inc) noexcept nogil:
     )
 
 
-cdef object join_one(bytes current, bytes incoming, dict clock, object ids):
-    cdef Image cur, inc
-    return join_parsed(current, incoming, clock, ids, &cur, &inc)
-
-
-cdef object join_parsed(bytes current, bytes incoming, dict clock, object ids, Image* cur, Image* inc):
-    """Implement `row_join`. If it returns a row, `inc` is the parsed incoming row and `cur` the current one, if any."""
-    cdef uint64_t seen = 0
-    cdef object joined
-    if incoming is None:
-        raise TypeError("image must be bytes")
-    parse_register(<const unsigned char*>PyBytes_AS_STRING(incoming), PyBytes_GET_SIZE(incoming), inc)
+cdef bytes join_row(bytes current, Image* cur, const Image* inc, Known* known, object ids):
+    """Implement `row_join` for a parsed incoming row. If it returns a row, `cur` is the parsed current one, if any."""
+    cdef bytes joined
     if current is None and inc.kind == LATEST:  # a clock that covers the row also covers its winner
-        if PyDict_GET_SIZE(clock):
-            seq_at(clock, inc.latest.actor, &seen)
-        return None if seen >= inc.latest.seq else incoming
-    if clock_covers(clock, inc):
+        return None if knows(known, inc.latest.actor, inc.latest.seq) else image_bytes(inc)
+    if knows_all(known, inc):
         return None
     if current is None:
         if inc.kind == CELL:
-            seq_at(clock, inc.cell.owner, &seen)
-            return None if seen >= inc.cell.seq else incoming
+            return None if knows(known, inc.cell.owner, inc.cell.seq) else image_bytes(inc)
         empty_image(cur, inc.kind)
         if inc.events == 1 and inc.lives == 1 and has_last_dot(inc):  # `clock` does not cover it, so it survives
-            return incoming
+            return image_bytes(inc)
     else:
         parse(current, cur)
-    joined = join_images(current, cur, inc, clock, ids)
+    joined = join_images(current, cur, inc, known, ids)
     return None if joined is current else joined
+
+
+cdef inline bytes image_bytes(const Image* row):
+    return PyBytes_FromStringAndSize(<const char*>row.data, row.size)
 
 
 cdef inline bint has_last_dot(const Image* row) noexcept nogil:
@@ -90,7 +74,7 @@ cdef inline bint has_last_dot(const Image* row) noexcept nogil:
     return step(&live) and step(&context) and live.seq == context.seq
 
 
-cdef bytes join_images(bytes current, const Image* cur, const Image* inc, dict clock, object ids):
+cdef bytes join_images(bytes current, const Image* cur, const Image* inc, Known* clock, object ids):
     """Return the joined row, or `current` itself if nothing changes."""
     cdef Buffer out
     cdef Cell cell
@@ -151,13 +135,13 @@ cdef inline void put_live(Buffer* out, const Walk* dot) noexcept nogil:
         put_bytes(out, dot.payload, dot.length)
 
 
-cdef int join_live(Buffer* out, const Image* cur, const Image* inc, dict clock) except -1:
+cdef int join_live(Buffer* out, const Image* cur, const Image* inc, Known* clock) except -1:
     """Keep each dot that both sides have or that the other has not seen (add wins). At most one per actor survives."""
     cdef Walk mine = walk_live(cur), theirs = walk_live(inc)
     cdef Walk known = walk_context(cur), seen = walk_context(inc)
     cdef Py_ssize_t at = out.size
     cdef int width = varint_size(cur.lives + inc.lives)
-    cdef uint64_t count = 0, covered
+    cdef uint64_t count = 0
     cdef bint more_mine = step(&mine), more_theirs = step(&theirs), both
     out.size += width
     while more_mine or more_theirs:
@@ -174,11 +158,9 @@ cdef int join_live(Buffer* out, const Image* cur, const Image* inc, dict clock) 
                 count += 1
             more_mine = step(&mine)
         else:
-            if theirs.seq > seek(&known, theirs.actor):
-                seq_at(clock, theirs.actor, &covered)
-                if theirs.seq > covered:
-                    put_live(out, &theirs)
-                    count += 1
+            if theirs.seq > seek(&known, theirs.actor) and not knows(clock, theirs.actor, theirs.seq):
+                put_live(out, &theirs)
+                count += 1
             more_theirs = step(&theirs)
     set_count(out, at, width, count)
     return 0

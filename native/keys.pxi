@@ -27,7 +27,7 @@ def keys_pack(list keys not None, dict positions not None):
     try:
         for key in keys:
             moved = moved_key(key, check_key(key) == CELL, positions)
-            append_key(&out, previous, moved)
+            append_key(&out, text_of(previous), len(previous), text_of(moved), len(moved))
             previous = moved
         return taken(&out)
     finally:
@@ -293,21 +293,25 @@ cdef inline uint64_t tail_at(const unsigned char* tail) noexcept nogil:
 
 cdef bytes moved_key(bytes key, bint cell, object positions):
     """Return the key with a cell's actor mapped to its position."""
-    cdef uint64_t place
     cdef bytes moved
-    cdef unsigned char* tail
+    if key is None:
+        raise TypeError("row key must be bytes")
     if not cell:
-        if key is None:
-            raise TypeError("row key must be bytes")
         return key
-    position(positions, cell_tail(key), &place)
-    moved = PyBytes_FromStringAndSize(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-    tail = <unsigned char*>PyBytes_AS_STRING(moved) + (PyBytes_GET_SIZE(moved) - TAIL)
-    tail[0] = <unsigned char>(place >> 24)
-    tail[1] = <unsigned char>(place >> 16 & 0xFF)
-    tail[2] = <unsigned char>(place >> 8 & 0xFF)
-    tail[3] = <unsigned char>(place & 0xFF)
+    moved = PyBytes_FromStringAndSize(NULL, PyBytes_GET_SIZE(key))
+    memcpy(PyBytes_AS_STRING(moved), PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+    move_tail(<unsigned char*>PyBytes_AS_STRING(moved), PyBytes_GET_SIZE(moved), positions)
     return moved
+
+
+cdef inline int move_tail(unsigned char* key, Py_ssize_t size, object positions) except -1:
+    """Replace the actor in a cell's row key by its position."""
+    cdef uint64_t place
+    if size < TAIL:
+        raise ValueError("row key of a cell is too short")
+    position(positions, tail_at(key + size - TAIL), &place)
+    big32(key + size - TAIL, <uint32_t>place)
+    return 0
 
 
 cdef inline int position(object positions, uint64_t actor, uint64_t* place) except -1:
@@ -324,14 +328,11 @@ cdef inline int position(object positions, uint64_t actor, uint64_t* place) exce
     return 0
 
 
-cdef int append_key(Buffer* out, bytes previous, bytes key) except -1:
-    """Append one key to the column, after `previous`."""
-    cdef const unsigned char* old = <const unsigned char*>PyBytes_AS_STRING(previous)
-    cdef const unsigned char* new = <const unsigned char*>PyBytes_AS_STRING(key)
-    cdef Py_ssize_t size = PyBytes_GET_SIZE(key), shared = 0
-    cdef Py_ssize_t most = min(PyBytes_GET_SIZE(previous), size, <Py_ssize_t>SHARED_MAX)
-    while shared < most and old[shared] == new[shared]:
-        shared += 1
+cdef int append_key(
+    Buffer* out, const unsigned char* old, Py_ssize_t old_size, const unsigned char* new, Py_ssize_t size
+) except -1:
+    """Append the key `new` to the column, after the key `old`."""
+    cdef Py_ssize_t shared = common_prefix(old, new, min(old_size, size, <Py_ssize_t>SHARED_MAX))
     reserve(out, 2 * VARINT_MAX + size - shared)
     put(out, <uint64_t>shared)
     put(out, <uint64_t>(size - shared))

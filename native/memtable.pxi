@@ -111,8 +111,10 @@ cdef class _LookupBatch:
             self.keys[number] = key
 
 
-def layer_find(BucketState bucket not None, list keys not None):
+cpdef list layer_find(BucketState bucket, list keys):
     """Return a BucketState's encoded row, or None, for each key. Needs the store's lock. Raises RowDamaged."""
+    if bucket is None or keys is None:
+        raise TypeError("a bucket and a list of keys are needed")
     cdef dict rows = bucket.active.loose
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef PyObject* found
@@ -141,6 +143,39 @@ def layer_find(BucketState bucket not None, list keys not None):
     return images
 
 
+def layers_find(BucketState bucket not None, tuple layers not None, list keys not None):
+    """Look up rows in dicts, of which the first with a key wins, unless the bucket's filters rule them out.
+
+    Returns the encoded row or None for each key, and the indexes of the keys that may be in the table instead.
+    """
+    cdef Py_ssize_t number, first = 0, last, left, count = PyList_GET_SIZE(keys)
+    cdef list images = untracked([None] * count), places = []
+    cdef ObjectCache objects = bucket.objects
+    cdef bint is_wanted[DICT_PROBES]
+    cdef PyObject* found
+    cdef dict layer
+    while first < count:
+        last, left = min(first + DICT_PROBES, count), 0
+        for number in range(first, last):
+            if type(keys[number]) is not bytes:
+                raise TypeError("row key must be bytes")
+            is_wanted[number - first] = objects is None or not objects.lacks(bucket, <bytes>keys[number])
+            left += is_wanted[number - first]
+        for layer in layers:
+            if left and layer:
+                hint_rows(layer, keys, first, last)
+                for number in range(first, last):
+                    found = PyDict_GetItemWithError(layer, keys[number]) if is_wanted[number - first] else NULL
+                    if found != NULL:
+                        images[number], is_wanted[number - first] = <object>found, False
+                        left -= 1
+        for number in range(first, last):
+            if is_wanted[number - first]:
+                places.append(number)
+        first = last
+    return images, places
+
+
 def layer_rows(LayerState layer not None, list keys not None):
     """Return (key, row) pairs from a memtable that contains all of `keys`."""
     cdef dict rows = layer.loose
@@ -160,43 +195,53 @@ def layer_rows(LayerState layer not None, list keys not None):
 
 
 def layers_newer(BucketState bucket not None, list keys not None, dict clock not None, size_max):
-    """Return the distinct rows of `keys` that `rows_newer` keeps, from a BucketState's memtables, which have them all.
+    """Return as Entries the distinct rows of `keys` that `rows_newer` keeps, from a bucket's memtables, which have all.
 
     It omits garbage-collected rows, and stops once the keys and rows exceed `size_max` bytes.
     """
     cdef LayerState active = bucket.active, frozen = bucket.frozen
     cdef Py_ssize_t number, last, count = PyList_GET_SIZE(keys)
-    cdef uint64_t size = 0, most = min(size_max, COUNT_MAX)
+    cdef uint64_t most = min(size_max, COUNT_MAX)
     cdef PyObject* found
     cdef bytes key, image
-    cdef list out = untracked([])
-    cdef set seen = set()
+    cdef Entries out = Entries()
     cdef bint was_frozen = False
     cdef Known known
+    cdef size_t at, slots = 2
+    while slots < 2 * <size_t>count:
+        slots *= 2
+    cdef uint32_t* seen = <uint32_t*>PyMem_Calloc(slots, sizeof(uint32_t))  # a hash table of 1 + indexes in `out`
+    if seen == NULL:
+        raise MemoryError
     open_known(&known, clock)
-    for number in range(count):
-        if number % DICT_PROBES == 0:
-            last = min(number + DICT_PROBES, count)
-            hint_rows(active.loose, keys, number, last)
-            if was_frozen:
-                hint_rows(frozen.loose, keys, number, last)
-                was_frozen = False
-        key = keys[number]
-        found = PyDict_GetItemWithError(active.rows_of(key), key)
-        if found == NULL and frozen is not None:
-            found, was_frozen = PyDict_GetItemWithError(frozen.rows_of(key), key), True
-        if found == NULL:
-            raise KeyError(key)
-        image = <object>found
-        if image is None or not is_newer(&known, text_of(image), PyBytes_GET_SIZE(image)):
-            continue
-        seen.add(key)
-        if len(seen) > PyList_GET_SIZE(out):
-            out.append(row_pair(key, image))
-            size += len(key) + len(image)
-            if size > most:
-                break
-    return out
+    try:
+        for number in range(count):
+            if number % DICT_PROBES == 0:
+                last = min(number + DICT_PROBES, count)
+                hint_rows(active.loose, keys, number, last)
+                if was_frozen:
+                    hint_rows(frozen.loose, keys, number, last)
+                    was_frozen = False
+            key = keys[number]
+            found = PyDict_GetItemWithError(active.rows_of(key), key)
+            if found == NULL and frozen is not None:
+                found, was_frozen = PyDict_GetItemWithError(frozen.rows_of(key), key), True
+            if found == NULL:
+                raise KeyError(key)
+            image = <object>found
+            if image is None or not is_newer(&known, text_of(image), PyBytes_GET_SIZE(image)):
+                continue
+            at = <size_t>hash(key) & (slots - 1)
+            while seen[at] and text_order(key_in(out, seen[at] - 1), block_text(key)):
+                at = (at + 1) & (slots - 1)
+            if not seen[at]:
+                out.put(key, image)
+                seen[at] = <uint32_t>out.size
+                if out.used > most:
+                    break
+        return out
+    finally:
+        PyMem_Free(seen)
 
 
 def layer_scan(dict rows not None, dict clock not None, Py_ssize_t most):

@@ -1,7 +1,7 @@
 # Packed records in the chunks of a snapshot, which spare both nodes a Python object for each field.
 #
-# The sender reads a *listing*: rows in key order, in which a (prefix, packed record) pair may take the place of
-# adjacent fields. The `records` column of a chunk holds such pairs by ascending prefix:
+# The sender reads a *listing*: Entries of rows in key order, in which a (prefix, packed record) pair may take the place
+# of adjacent fields. The `records` column of a chunk holds such pairs by ascending prefix:
 #
 #     the prefix, encoded like a key of the `keys` column; varint length; the packed record
 #
@@ -27,20 +27,20 @@ cdef inline BlockText pair_text(pair, Py_ssize_t column) except *:
     return text_in(PyTuple_GET_ITEM(pair, column))
 
 
-cdef inline bint open_listed(pair, Fields* walk) except -1:
+cdef inline bint open_listed(BlockText key, BlockText image, Fields* walk) except -1:
     """Return whether a pair is a packed record. If so, begin a walk over its fields."""
-    cdef BlockText image = pair_text(pair, 1)
     if image.size == 0 or image.data[0] != PACKED_RECORD:
         return False
-    walk_fields(pair_text(pair, 0), image, walk)
+    walk_fields(key, image, walk)
     return True
 
 
-cdef inline Py_ssize_t unpacked_size(pair) except -1:
+cdef inline Py_ssize_t unpacked_size(Entries listing, Py_ssize_t number) except -1:
     cdef Fields walk
     cdef Py_ssize_t size = 0
-    if not open_listed(pair, &walk):
-        return pair_text(pair, 0).size + pair_text(pair, 1).size
+    cdef BlockText key = key_in(listing, number), image = value_in(listing, number)
+    if not open_listed(key, image, &walk):
+        return key.size + image.size
     while next_field(&walk):
         size += walk.prefix.size + walk.field.name.size + 2 + field_row_size(&walk)
     return size
@@ -110,12 +110,12 @@ cdef tuple record_of_rows(BlockText prefix, list rows):
     return record_of_fields(prefix, actor, fields, len(rows))
 
 
-cpdef list listing_rows(list listing):
-    """Return the rows that a listing stands for, in key order."""
+cpdef list listing_rows(pairs):
+    """Return the rows that some consecutive pairs of a listing stand for, in key order."""
     cdef list rows = [], fields
     cdef Fields walk
-    for pair in listing:
-        if not open_listed(pair, &walk):
+    for pair in pairs:
+        if not open_listed(pair_text(pair, 0), pair_text(pair, 1), &walk):
             rows.append(pair)
             continue
         fields = []
@@ -126,51 +126,57 @@ cpdef list listing_rows(list listing):
     return rows
 
 
-def listing_gather(list listing not None):
+def listing_gather(Entries listing not None):
     """Return the same rows, with each map as one packed record if that is possible, and otherwise as rows only."""
-    cdef list gathered = [], rows
-    cdef Py_ssize_t start = 0, stop
+    cdef Entries gathered = Entries()
+    cdef list rows
+    cdef Py_ssize_t start = 0, stop, number
     cdef BlockText prefix, key
     cdef Fields walk
-    while start < len(listing):
-        pair, stop = listing[start], start + 1
-        prefix = pair_text(pair, 0)
+    gathered.expect(listing.size, listing.used)
+    while start < listing.size:
+        prefix, stop = key_in(listing, start), start + 1
         prefix.size = map_prefix_size(prefix)
-        while prefix.size and stop < len(listing):
-            key = pair_text(listing[stop], 0)
+        while prefix.size and stop < listing.size:
+            key = key_in(listing, stop)
             if not starts_with(key.data, key.size, prefix.data, prefix.size):
                 break
             stop += 1
-        if prefix.size == 0 or (stop == start + 1 and open_listed(pair, &walk) and walk.left <= SENT_FIELDS_MAX):
-            gathered.append(pair)
+        if prefix.size == 0 or (
+            stop == start + 1 and open_listed(key_in(listing, start), value_in(listing, start), &walk)
+            and walk.left <= SENT_FIELDS_MAX
+        ):
+            gathered.copy(listing, start, stop)
         else:
-            rows = listing_rows(listing[start:stop])
+            rows = listing_rows([listing.pair(number) for number in range(start, stop)])
             record = record_of_rows(prefix, rows)
-            gathered += rows if record is None else [record]
+            gathered.add(rows if record is None else [record])
         start = stop
     return gathered
 
 
-def listing_reach(list listing not None, Py_ssize_t size):
+def listing_reach(Entries listing not None, Py_ssize_t size):
     """Return how many of the first pairs it takes to reach an unpacked size, or all, and the size that they have."""
     cdef Py_ssize_t count = 0, total = 0
-    while count < len(listing) and total < size:
-        total += unpacked_size(listing[count])
+    while count < listing.size and total < size:
+        total += unpacked_size(listing, count)
         count += 1
     return count, total
 
 
-def listing_split(list listing not None):
+def listing_split(Entries listing not None):
     """Return the ordinary rows of a listing, its packed records, and the actors of those records."""
-    cdef list rows = [], records = []
+    cdef Entries rows = Entries(), records = Entries()
     cdef set actors = set()
     cdef Fields walk
-    for pair in listing:
-        if open_listed(pair, &walk):
-            records.append(pair)
+    cdef Py_ssize_t number
+    rows.expect(listing.size, listing.used)
+    for number in range(listing.size):
+        if open_listed(key_in(listing, number), value_in(listing, number), &walk):
+            records.copy(listing, number, number + 1)
             actors.add(walk.actor)
         else:
-            rows.append(pair)
+            rows.copy(listing, number, number + 1)
     return rows, records, actors
 
 
@@ -187,19 +193,22 @@ cdef inline void set_record_with(unsigned char* at, const Fields* walk, uint64_t
     memcpy(at, walk.at, walk.end - walk.at)
 
 
-def records_pack(list records not None, dict positions not None):
+def records_pack(records not None, dict positions not None):
     """Return the `records` column, with actors mapped to positions, and the number of rows that it stands for."""
     cdef Buffer column
     cdef Fields walk
-    cdef bytes prefix, previous = b""
+    cdef Entries entries = as_entries(records)
+    cdef BlockText prefix, previous = text_from(NULL, 0)
+    cdef Py_ssize_t number
     cdef uint64_t place, count = 0
     cdef size_t size
     open_buffer(&column)
     try:
-        for prefix, record in records:
-            fields_of(prefix, record, &walk)
+        for number in range(entries.size):
+            prefix = key_in(entries, number)
+            walk_fields(prefix, value_in(entries, number), &walk)
             position(positions, walk.actor, &place)
-            append_key(&column, previous, prefix)
+            append_key(&column, previous.data, previous.size, prefix.data, prefix.size)
             size = record_size_with(&walk, place)
             reserve(&column, VARINT_MAX + size)
             put(&column, size)

@@ -130,7 +130,7 @@ cdef inline void empty_image(Image* image, int kind) noexcept nogil:
     image.kind = kind
 
 
-cdef int parse(bytes data, Image* image) except -1:
+cdef inline int parse(bytes data, Image* image) except -1:
     """Decode and check `data` in full; `image` points into it."""
     return parse_at(<const unsigned char*>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), image)
 
@@ -144,6 +144,8 @@ cdef int parse_context(bytes data, Image* image) except -1:
 cdef int parse_at(const unsigned char* data, Py_ssize_t size, Image* image) except -1 nogil:
     cdef Cursor cursor
     if size >= 7 and data[0] == PRESENCE and plain_presence(data, size, image):
+        return 0
+    if size >= 12 and data[0] == CELL and plain_cell(data, size, image):
         return 0
     cursor.data = data
     cursor.at = 0
@@ -299,13 +301,12 @@ cdef int parse_cell(Cursor* cursor, Image* image) except -1 nogil:
     return 0
 
 
-cdef bint plain_cell(bytes data, Image* image) noexcept:
-    """Parse the common kind of cell: written only by its owner, and never reset. False: use `parse`."""
-    cdef const unsigned char* at = <const unsigned char*>PyBytes_AS_STRING(data)
-    cdef const unsigned char* end = at + PyBytes_GET_SIZE(data)
+cdef inline bint plain_cell(const unsigned char* at, Py_ssize_t size, Image* image) noexcept nogil:
+    """Parse the common kind of cell, of 12 bytes or more: written only by its owner, and never reset. False: another."""
+    cdef const unsigned char* end = at + size
     cdef Cell* cell = &image.cell
     cdef uint64_t actor, seq
-    if end - at < 12 or at[0] != CELL or at[1] != 1 or (end - 3)[0] or (end - 2)[0] or (end - 1)[0]:
+    if at[1] != 1 or (end - 3)[0] or (end - 2)[0] or (end - 1)[0]:
         return False
     image.data = at
     image.size = end - at
@@ -470,23 +471,23 @@ cdef inline int knows(Known* known, uint64_t actor, uint64_t seq) except -1:
 cdef inline int is_newer(Known* known, const unsigned char* data, Py_ssize_t size) except -1:
     """Return whether an encoded row has a maximal event that the vector does not cover."""
     cdef Image row
-    cdef Walk walk
     parse_register(data, size, &row)
     if row.kind == LATEST:
         return not knows(known, row.latest.actor, row.latest.seq)
-    walk = walk_context(&row)
+    return not knows_all(known, &row)
+
+
+cdef inline int knows_all(Known* known, const Image* image) except -1:
+    """Return whether the vector covers the entire context."""
+    cdef Walk walk = walk_context(image)
     while step(&walk):
         if not knows(known, walk.actor, walk.seq):
-            return True
-    return False
+            return False
+    return True
 
 
 cdef int clock_covers(dict clock, const Image* image) except -1:
-    """Return whether `clock` covers the entire context."""
-    cdef Walk walk = walk_context(image)
-    cdef uint64_t seq
-    while step(&walk):
-        seq_at(clock, walk.actor, &seq)
-        if seq < walk.seq:
-            return False
-    return True
+    """Like `knows_all`, for a single row."""
+    cdef Known known
+    open_known(&known, clock)
+    return knows_all(&known, image)

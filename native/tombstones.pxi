@@ -13,16 +13,20 @@ def tombstones_stable(dict rows not None, dict stable not None, now_stamp, bint 
     cdef bytes image
     cdef Image row
     cdef bint is_logged
-    cdef Py_ssize_t at, position = 0, count = len(rows) if among is None else len(among)
+    cdef Py_ssize_t at, position = 0, ahead = 0, count = len(rows) if among is None else len(among)
     cdef PyObject* next_key
     cdef PyObject* next_image
-    for at in range(count):
+    for at in range(-DICT_PROBES if among is None else 0, count):
+        if among is None and PyDict_Next(rows, &ahead, &next_key, &next_image):  # so that the cache misses overlap
+            hint_object(next_image)
+        if at < 0:
+            continue
         if among is not None:
             if at % DICT_PROBES == 0:
                 hint_rows(rows, among, at, min(at + DICT_PROBES, count))
-            key, image = among[at], rows.get(among[at])
+            next_key, image = PyList_GET_ITEM(among, at), rows.get(among[at])
         elif PyDict_Next(rows, &position, &next_key, &next_image):
-            key, image = <object>next_key, <object>next_image
+            image = <object>next_image
         else:
             break
         if image is None:
@@ -30,6 +34,7 @@ def tombstones_stable(dict rows not None, dict stable not None, now_stamp, bint 
         parse(image, &row)
         if not dead(&row):
             continue
+        key = <object>next_key
         is_logged = by_log_dots and row.kind == LATEST and row.latest.seq <= stable.get(row.latest.actor, 0)
         if not is_logged and not clock_covers(stable, &row):
             waiting += 1

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from crdtsync import Node
 
 KERNELS = (
-    "cell_add", "presence_add", "latest_set", "row_join", "row_context", "row_covered", "rows_join", "rows_pack",
+    "cell_add", "presence_add", "latest_set", "row_join", "row_context", "row_covered", "rows_pack",
     "rows_unpack", "rows_digest", "part_check", "part_rows", "rows_merge",
 )  # fmt: skip
 MAKE = "fast_handle.decorate.make"

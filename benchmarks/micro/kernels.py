@@ -67,23 +67,22 @@ def column_cases(k: Any) -> dict[str, Args]:
     positions, mapping = {0: 1, 1: 0}, [1, 0]
     keys, images = k.rows_pack(rows, positions)
     unpacked = k.rows_unpack(ROWS, keys, images, 2)
-    news = [image for _, image in rows]
+    news, bucket = [image for _, image in rows], k.BucketState()
+    bucket.active = k.LayerState()
+    bucket.active.loose = dict(old)
     return {
-        "rows_join": ([image for _, image in old], news, {0: ROWS}, IDS),
-        "rows_join (new)": ([None] * ROWS, news, {}, IDS),
         "keys_pack": ([key for key, _ in rows], positions),
         "keys_unpack": (ROWS, keys, 2),
         "keys_remap": ([key for key, _ in unpacked], mapping),
-        "rows_pack": (rows, positions),
+        "rows_pack": (k.Entries(rows), positions),
         "rows_unpack": (ROWS, keys, images, 2),
-        "rows_remap": (unpacked, mapping),
         "part_check": (ROWS, keys, images, 2, 2**62, 16, 2**20),
         "part_rows": (ROWS, keys, images, mapping),
-        "rows_merge": ([key for key, _ in rows], [image for _, image in old], news, {0: ROWS}, IDS, 0),
-        "rows_merge (new)": ([key for key, _ in rows], [None] * ROWS, news, {}, IDS, 0),
+        "rows_merge": (bucket, k.Entries(rows), {0: ROWS}, IDS, 0),
+        "rows_merge (new)": (None, k.Entries(rows), {}, IDS, 0),
         "pairs_pack": ([key for key, _ in rows], news),
         "rows_newer": (rows, {}),
-        "rows_actors": (rows,),
+        "rows_actors": (k.Entries(rows),),
         "rows_beyond": (rows, {0: ROWS, 1: ROWS}),
         "rows_digest": (rows,),
     }

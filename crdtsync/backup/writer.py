@@ -22,7 +22,7 @@ from crdtsync.backup.reader import read_summary
 from crdtsync.clocks.vector import Clock, covers
 from crdtsync.encryption import Keys, encrypting
 from crdtsync.errors import BackupMismatch, CannotDecrypt, CrdtsyncError, FileThere, MembershipMisuse, StartingOver
-from crdtsync.kernels import CELL, row_kind, row_log_dots
+from crdtsync.kernels import CELL, Entries, row_kind, row_log_dots
 from crdtsync.membership.leases import FILE as LEASES
 from crdtsync.membership.leases import LEASE_DEFAULT, Lease
 from crdtsync.rows.keys import after_object, object_prefix
@@ -183,7 +183,7 @@ class Stream(Iterator[bytes]):
         yield self._framer.record(framing.KEPT, content.encode(record))
 
     def _rows(self, number: int, rows: list[Row]) -> Iterator[bytes]:
-        for part in self._store.packer.pack_all(rows):
+        for part in self._store.packer.chunks(Entries(rows)):
             self.rows += part.count
             self.rows_read += part.count
             yield self._framer.record(framing.ROWS, content.encode(_rows_record(number, part)))

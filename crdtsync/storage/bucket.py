@@ -22,16 +22,17 @@ from crdtsync.kernels import (
     LOG_KEY,
     NUMBER,
     BucketState,
+    Entries,
     keys_named,
     layer_put,
     layer_rows,
+    layers_find,
     layers_newer,
     listings_merge,
     log_read,
     pairs_take,
     row_covered,
     row_log_dots,
-    rows_size,
 )
 from crdtsync.rows.keys import SYSTEM
 from crdtsync.rows.packed import Row
@@ -165,16 +166,11 @@ class Bucket(BucketState):
         frozen = {} if self.frozen is None else self.frozen.rows_among(rowkeys)
         if not self.table_dirty:
             return list(map(frozen.get, rowkeys))
-        found: dict[bytes, bytes | None] = {}
-        unknown = self.objects.possible(self, rowkeys)
-        for layer in (frozen, *self.cache.generations):
-            if layer and not layer.keys().isdisjoint(unknown):
-                held = {key: layer[key] for key in unknown if key in layer}
-                found.update(held)
-                unknown = [key for key in unknown if key not in held]
-        if unknown:
-            found.update(self._read_table(unknown))
-        return list(map(found.get, rowkeys)) if found else [None] * len(rowkeys)
+        images, places = layers_find(self, (frozen, *self.cache.generations), rowkeys)
+        if places and (found := dict(self._read_table([rowkeys[at] for at in places]))):
+            for at in places:
+                images[at] = found.get(rowkeys[at])
+        return images
 
     def fetch(self, rowkeys: list[bytes]) -> dict[bytes, bytes | None]:
         """Like `below`, for many rows that are in neither the memtables nor the cache.
@@ -401,7 +397,7 @@ class Bucket(BucketState):
 
     def small_delta(
         self, clock: Clock, most: int, bytes_max: int, among: Iterable[int] = (), in_memory: int = 0
-    ) -> list[Row] | None:
+    ) -> Entries | None:
         """Like `rows_beyond`, but return None unless `most` event log entries suffice. Raises RowDamaged.
 
         It takes `in_memory` more entries from the memtables, where they are much cheaper. Once the rows exceed
@@ -426,16 +422,15 @@ class Bucket(BucketState):
         rows = layers_newer(self, recent, clock, bytes_max)
         if not stored:
             return rows
-        size, distinct = rows_size(rows), set(recent)
+        distinct = set(recent)
         for key in dict.fromkeys(key for key in stored if key and key not in distinct):
-            if size > bytes_max:
+            if rows.used > bytes_max:
                 break
             image = self.get(key)
             if image is None and not self._in_memtables(key):  # corrupt key: a full scan will detect it
                 return None
             if image is not None and is_beyond(image, clock):
-                rows.append((key, image))
-                size += len(key) + len(image)
+                rows.add([(key, image)])
         return rows
 
     def _in_memtables(self, rowkey: bytes) -> bool:
@@ -546,10 +541,11 @@ class Bucket(BucketState):
     def install(self, keys: list[bytes], images: Images, before: Images, are_collected: bool = False) -> None:
         """Install rows that no local event produced (None: garbage-collected). `before` has their old encodings.
 
-        `are_collected` saves work if all the old rows are tombstones and all the new ones None.
+        The memtable keeps the lists. `are_collected` saves work if all the old rows are tombstones and all the new
+        ones None.
         """
         updated = self._index(keys, images, before, are_collected)
-        self.active.add_rows(keys, list(images), list(before), self.objects)
+        self.active.add_rows(keys, _listed(images), _listed(before), self.objects)
         self.summaries.attach(updated)
 
     def _index(
@@ -690,6 +686,10 @@ class Bucket(BucketState):
         self.damaged = dict(zip(damaged[::2], damaged[1::2], strict=True))
         self.table_dirty = True
         self.objects.limit_names(0)  # the filters lack what is in the table
+
+
+def _listed(images: Images) -> list[bytes | None]:
+    return images if type(images) is list else list(images)
 
 
 def _ignore(bucket: Bucket) -> None:

@@ -39,6 +39,7 @@ THROTTLE_FROM = 0.85  # share of dirty_bytes_max above which writers are slowed 
 YIELD_FOR = 0.0001  # seconds of sleep between two slices of long work
 YIELD_EVERY = 0.001  # seconds of long work between two such sleeps
 SLICE_ROWS = 500  # rows that a long task handles before it lets writers run; they take a few milliseconds
+COPIED_SLICES = 4  # slices that take no longer than that if compiled code only copies their rows
 
 
 class Random(Protocol):

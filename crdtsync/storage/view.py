@@ -6,10 +6,8 @@ enough.
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Generator, Iterable, Iterator
 from itertools import chain, islice
-from operator import itemgetter
 from typing import TypeVar
 
 from crdtsync.clocks.vector import Clock
@@ -109,28 +107,6 @@ class View:
         start, stop = (LOG_KEY.pack(self._bucket.number, actor, after + 1 + more) for more in (0, PROBE_EVENTS))
         count = sum(1 for _ in self._snapshot.range(LOG, start, stop))
         return filter(None, islice(self._bucket.table_beyond(self._snapshot, actor, after), count))
-
-    def sorted_rows(self) -> Iterator[list[Row]]:
-        """Yield all rows in key order, in slices that may be empty. Raises RowDamaged."""
-        unsorted: list[Row] = []
-        for rows in self._memtable_rows({}):
-            unsorted += rows
-            yield []
-        recent: list[Row] = yield from _as_empty_slices(sort_in_slices(unsorted))
-        at = 0
-        for rows in self._table_rows({}):
-            if not rows:
-                yield []
-                continue
-            stop = bisect_right(recent, rows[-1][0], at, key=itemgetter(0))
-            while stop - at > SLICE:  # so many that they need slices of their own
-                at, some = at + SLICE, recent[at : at + SLICE]
-                before = bisect_right(rows, some[-1][0], key=itemgetter(0))
-                yield sorted(rows[:before] + some, key=itemgetter(0))
-                del rows[:before]
-            yield sorted(rows + recent[at:stop], key=itemgetter(0)) if stop > at else rows
-            at = stop
-        yield from in_slices(recent[at:])
 
     def _memtable_rows(self, clock: Clock) -> Iterator[list[Row]]:
         """Yield slices of the memtables' rows beyond `clock`."""

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync import kernels
+from crdtsync.kernels import Entries
 
 GOLDEN = Path(__file__).parent.parent / "golden"
 IDS = [900, 5, 70_000, 2**64 - 1]
@@ -24,6 +25,8 @@ def to_json(value: Any) -> Any:
         return {"hex": value.hex()}
     if isinstance(value, dict):
         return {"map": [[to_json(key), value[key]] for key in sorted(value)]}
+    if isinstance(value, Entries):
+        return to_json(value.columns())
     if isinstance(value, set):
         return sorted(value)
     return [to_json(item) for item in value] if isinstance(value, list | tuple) else value
@@ -87,19 +90,13 @@ def chunk_cases(k: Any) -> list[Case]:
     mapping = sorted(range(len(IDS)), key=lambda actor: IDS[actor])
     columns = k.rows_pack([(key, image) for key, image in rows], {actor: at for at, actor in enumerate(mapping)})
     keys, incoming = [key for key, _ in rows], [image for _, image in rows]
-    shapes = images(k)
     return [
         ("part_check", [len(rows), *columns, len(IDS), 2**56, 1, 100]),
         ("part_check", [len(rows), *columns, len(IDS), 2**57, 0, 100]),
         ("part_rows", [len(rows), *columns, mapping]),
         ("pairs_pack", [keys, incoming]),
         ("rows_newer", [rows, clock]),
-        ("rows_merge", [keys, [None] * len(keys), incoming, clock, IDS, 5]),
-        ("rows_merge", [
-            [b"1", b"2"], [shapes["written"], shapes["counted"]], [shapes["written at once"], shapes["reset"]],
-            {}, IDS, 5,
-        ]),
-    ]  # fmt: skip
+    ]
 
 
 def cases(k: Any) -> list[Case]:
@@ -125,7 +122,6 @@ def cases(k: Any) -> list[Case]:
         ("latest_set", [shapes["deleted"], 3, 1, 7, b"again", 0]),
         ("cell_add", [shapes["reset"], 1, 301, 5, 6]),
         ("cell_reset", [shapes["counted"], 3, 1]),
-        ("rows_join", [[None, shapes["added"]], [shapes["written"], shapes["removed"]], {}, IDS]),
     ]
     return out + column_cases(k, rows, clock)
 
@@ -139,7 +135,6 @@ def column_cases(k: Any, rows: list[list[bytes]], clock: dict[int, int]) -> list
     return [
         ("rows_pack", [rows, positions]),
         ("rows_unpack", [len(rows), keys, column, len(IDS)]),
-        ("rows_remap", [k.rows_unpack(len(rows), keys, column, len(IDS)), mapping]),
         ("keys_pack", [[key for key, _ in rows], positions]),
         ("keys_unpack", [len(rows), keys, len(IDS)]),
         ("keys_remap", [k.keys_unpack(len(rows), keys, len(IDS)), mapping]),

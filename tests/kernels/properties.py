@@ -10,6 +10,7 @@ from crdtsync import kernels
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 from crdtsync.rows.images import COUNT_MAX, Image, Latest, decode, encode
 from tests.kernels.encodings import raw
+from tests.kernels.merging import merged, remapped
 
 KEY = b"k\0p\0\0\0\1"  # long enough for a row of any kind
 
@@ -59,7 +60,6 @@ def check_row(image, clock):
             check_refusal(reader, image)
         check_refusal(kernels.rows_digest, rows)
         check_refusal(kernels.rows_newer, rows, clock)
-        check_refusal(kernels.rows_remap, rows, list(range(9)))
         check_refusal(kernels.rows_pack, rows, dict(enumerate(range(9))))
         return
     row, live = decode(image), kernels.row_live_dots(image)
@@ -111,8 +111,7 @@ def check_joins(x, y, clock):
     if not (is_valid(x) and is_valid(y) and x[0] == y[0] and decode(x).cell.owner == decode(y).cell.owner):
         check_refusal(kernels.row_repair, x, y, ids)
         check_refusal(kernels.row_join, x, y, {}, ids)
-        check_refusal(kernels.rows_join, [x], [y], {}, ids)
-        check_refusal(kernels.rows_merge, [KEY], [x], [y], {}, ids, 5)
+        check_refusal(merged, [x], [y], {}, ids, 5)
         assert or_refusal(kernels.row_join, x, y, clock, ids) is None
         return
     joined, mine, theirs = kernels.row_repair(x, y, ids), decode(x), decode(y)
@@ -127,8 +126,7 @@ def check_joins(x, y, clock):
     assert kernels.row_conflict(x, y) == (x[0] == LATEST and not has_seen)
     current, incoming = [x, None, y], [y, y, x]
     each = [kernels.row_join(*pair, clock, ids) for pair in zip(current, incoming, strict=True)]
-    assert kernels.rows_join(current, incoming, clock, ids) == each
-    assert kernels.rows_merge([KEY] * 3, current, incoming, clock, ids, 5)[1] == [image for image in each if image]
+    assert merged(current, incoming, clock, ids, 5)[1] == [image for image in each if image]
     assert all(is_valid(image) for image in each if image)
     assert not covers(clock, theirs.context.items()) or each[:2] == [None, None]
 
@@ -150,8 +148,8 @@ def check_columns(count, keys, images, actors):
     dots = [dot for _, image in rows for dot in kernels.row_log_dots(image)]
     assert kernels.part_distinct(count, images) == (len(set(dots)) == len(dots))
     mapping = list(range(actors, 0, -1))
-    moved = kernels.rows_remap(rows, mapping)
-    assert list(zip(*kernels.part_rows(count, keys, images, mapping), strict=True)) == moved
+    moved = remapped(rows, mapping)
+    assert list(kernels.part_rows(count, keys, images, mapping).pairs()) == moved
     assert kernels.keys_remap(only_keys, mapping) == [key for key, _ in moved]
     assert kernels.rows_digest(moved) == kernels.rows_digest(rows)
     repacked = kernels.rows_pack(moved, {actor: position for position, actor in enumerate(mapping)})

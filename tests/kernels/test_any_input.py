@@ -15,6 +15,7 @@ from crdtsync.errors import CrdtsyncError, InvalidValue, ValueTooLarge
 from crdtsync.rows.keys import check_name
 from crdtsync.rows.values import _converted, encode, encode_element
 from tests.kernels.histories import KINDS, History, Step, steps
+from tests.kernels.merging import remapped
 from tests.kernels.properties import check_columns, check_joins, check_operations, check_row, or_refusal
 from tests.lengths import cases
 
@@ -156,7 +157,7 @@ def test_columns(data: st.DataObject, steps: list[Step], count: int, actors: int
     rows = [(key, states[-1]) for kind in KINDS for key, states in History(kind).play(steps).states.items()]
     keys, column = kernels.rows_pack(rows, {actor: actor * 5 % 32 for actor in range(32)})
     unpacked = check_columns(len(rows), keys, column, 32)
-    assert kernels.rows_remap(unpacked, [actor * 13 % 32 for actor in range(32)]) == rows
+    assert remapped(unpacked, [actor * 13 % 32 for actor in range(32)]) == rows
     fits = all(actor < actors for actor in kernels.rows_actors(unpacked))
     assert check_columns(len(rows), keys, column, actors) == (unpacked if fits else None)
     if rows:

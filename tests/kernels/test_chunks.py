@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from typing import Any
 
 import msgspec
@@ -14,6 +15,7 @@ from crdtsync import kernels
 from crdtsync.kernels import CELL, LATEST, VALUES
 from crdtsync.rows import values
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
+from tests.kernels.merging import bucket_with, merged
 from tests.kernels.test_columns import NAMES, actor_table
 from tests.lengths import cases
 
@@ -48,7 +50,7 @@ def test_chunk_rows_are_mapped_to_local_actor_indexes(kind: int, steps: list[Ste
     rows = [(name.encode() + key[1:], images[-1]) for name in sorted(names) for key, images in states.items()]
     positions, mapping = actor_table(rows)
     columns = kernels.rows_pack(rows, positions)
-    keys, images = kernels.part_rows(len(rows), *columns, mapping)
+    keys, images = kernels.part_rows(len(rows), *columns, mapping).columns()
     assert list(zip(keys, images, strict=True)) == rows
     last, *_ = kernels.part_check(len(rows), *columns, len(mapping), STAMP_LAST, DEPTH_MAX, BYTES_MAX)
     dots = [dot for _, image in rows for dot in kernels.row_context(image)]
@@ -67,16 +69,28 @@ def test_a_merge_is_the_join_of_every_row(kind: int, steps: list[Step], clock: d
         pairs += [(mine, theirs) for mine in (None, *images[:5]) for theirs in images[:5]]
     keys = [b"%d" % number for number in range(len(pairs))]
     current, incoming = [mine for mine, _ in pairs], [theirs for _, theirs in pairs]
-    found = kernels.rows_merge(keys, current, incoming, clock, IDS, 3)
-    joined = kernels.rows_join(current, incoming, clock, IDS)
+    found = merged(current, incoming, clock, IDS, 3)
+    joined = [kernels.row_join(mine, theirs, clock, IDS) for mine, theirs in pairs]
     changed = [number for number, image in enumerate(joined) if image is not None]
     assert found[:3] == tuple([column[n] for n in changed] for column in (keys, joined, current))
     stamps = [kernels.row_latest(incoming[n])[0] for n in changed] if kind == LATEST else []
     assert found[3] == sum(stamp > 3 for stamp in stamps)
-    assert found[4] == [
-        n for n in changed if (mine := current[n]) is not None and kernels.row_conflict(mine, incoming[n])
-    ]
+    clashes = [n for n in changed if current[n] is not None and kernels.row_conflict(current[n], incoming[n])]
+    assert list(found[4]) == [at for n in clashes for at in (changed.index(n), n)]
     assert found[5] == []  # correct replicas never contradict each other
+    unstored = [theirs for n, (mine, theirs) in enumerate(pairs) if mine is None and n not in changed]
+    assert found[6] == list(filter(kernels.row_dead, unstored))
+
+
+def test_a_long_merge_finds_each_row_and_reuses_its_key() -> None:
+    keys = [b"k%d\0l" % number for number in range(1500)]
+    mine = {key: kernels.latest_set(None, 0, seq, 1, b"\1") for seq, key in enumerate(keys, 1) if seq % 3}
+    theirs = [(key, kernels.latest_set(None, 1, seq, 2, b"\2")) for seq, key in enumerate(keys, 1)]
+    changed, images, before, *_ = kernels.rows_merge(bucket_with(mine), kernels.Entries(theirs), {0: 1500}, IDS, 9)
+    assert changed == keys and before == [mine.get(key) for key in keys]
+    assert images == [kernels.row_join(mine.get(key), image, {0: 1500}, IDS) for key, image in theirs]
+    if sys.version_info < (3, 14):  # see native/dicts.pxd
+        assert all(one is other for one, other in zip(changed, keys, strict=True) if one in mine)
 
 
 def test_contradictions_are_detected() -> None:
@@ -100,7 +114,7 @@ def test_contradictions_are_detected() -> None:
         (multi(b"a", 1), kernels.row_repair(multi(b"b", 1), cleared, IDS)), (multi(b"a", 1), multi(b"b", 2)),
     ]  # fmt: skip
     mine, theirs = [one for one, _ in pairs], [other for _, other in pairs]
-    assert kernels.rows_merge([b""] * len(pairs), mine, theirs, {}, IDS, 9)[5] == [0, 2, 4]
+    assert merged(mine, theirs, {}, IDS, 9)[5] == [(b"%d" % at, *pairs[at]) for at in (0, 2, 4)]
 
 
 @pytest.mark.parametrize("value", EDGES, ids=lambda value: repr(value)[:24])
@@ -171,10 +185,6 @@ def test_ascending_key_order_is_detected() -> None:
 
 
 def test_columns_of_unequal_length_are_refused() -> None:
-    image = kernels.presence_add(None, 0, 1)
-    for args in (([b"k"], [None], []), ([b"k"], [], [image]), ([], [None], [image])):
-        with pytest.raises(ValueError, match="lists differ in length"):
-            kernels.rows_merge(*args, {}, IDS, 0)
     with pytest.raises(ValueError, match="lists differ in length"):
         kernels.pairs_pack([b"k"], [])
     assert kernels.pairs_pack([b"k"], [None]) == b"\xc4\x01k\xc0"
@@ -193,4 +203,7 @@ def test_registers_that_share_an_event_are_detected_in_any_order(seqs: list[int]
 @pytest.mark.parametrize(("before", "after"), [(0, 127), (127, 0), (127, 128), (128, 127), (300, 70000)])
 def test_a_register_moves_to_an_actor_of_any_width(before: int, after: int) -> None:
     columns = kernels.rows_pack([(b"k\0l", kernels.latest_set(None, before, 200, 5, b"\1"))], {before: 0})
-    assert kernels.part_rows(1, *columns, [after]) == ([b"k\0l"], [kernels.latest_set(None, after, 200, 5, b"\1")])
+    assert kernels.part_rows(1, *columns, [after]).columns() == (
+        [b"k\0l"],
+        [kernels.latest_set(None, after, 200, 5, b"\1")],
+    )

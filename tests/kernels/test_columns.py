@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from crdtsync import kernels
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES, varint_encode
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
+from tests.kernels.merging import remapped
 from tests.lengths import cases
 
 Rows = list[tuple[bytes, bytes]]
@@ -39,7 +40,7 @@ def test_rows_round_trip_through_columns(kind: int, steps: list[Step], names: li
     positions, mapping = actor_table(rows)
     keys, images = kernels.rows_pack(rows, positions)
     unpacked = kernels.rows_unpack(len(rows), keys, images, len(mapping))
-    assert kernels.rows_remap(unpacked, mapping) == rows
+    assert remapped(unpacked, mapping) == rows
     assert kernels.keys_unpack(len(rows), keys, len(mapping)) == [key for key, _ in unpacked]
     assert kernels.keys_pack([key for key, _ in rows], positions) == keys
     assert kernels.keys_remap([key for key, _ in unpacked], mapping) == [key for key, _ in rows]
@@ -52,11 +53,11 @@ def test_an_actor_without_a_position_is_refused() -> None:
         with pytest.raises(ValueError, match="has no position"):
             kernels.rows_pack(rows, positions)
     with pytest.raises(ValueError, match="actor 2 has no position"):
-        kernels.rows_remap(rows, [0, 1])
+        remapped(rows, [0, 1])
     with pytest.raises(ValueError, match="two actors share a position"):
         kernels.rows_pack(rows, {1: 0, 2: 0})
     with pytest.raises(OverflowError):
-        kernels.rows_remap(rows, [0, 2**32, 1])
+        remapped(rows, [0, 2**32, 1])
 
 
 def test_large_contexts_are_sorted_after_remapping() -> None:
@@ -70,7 +71,7 @@ def test_large_contexts_are_sorted_after_remapping() -> None:
     moved = kernels.rows_unpack(count, keys, images, 120)
     assert [position for position, _ in kernels.row_context(moved[0][1])] == list(range(120))
     assert kernels.row_payloads(moved[0][1]) == [bytes([actor]) for actor in range(120)]
-    assert kernels.rows_remap(moved, mapping) == rows
+    assert remapped(moved, mapping) == rows
     with pytest.raises(ValueError, match="actor 119 is not in the table"):
         kernels.rows_unpack(count, keys, images, 119)
 

@@ -74,17 +74,6 @@ def test_updates_inflate(kind: int, steps: list[Step]) -> None:
 
 
 @kinds
-@given(steps=steps(), clock=st.dictionaries(st.integers(0, 5), st.integers(1, 8)))
-@settings(max_examples=cases(60))
-def test_rows_join_equals_row_join_on_each_pair(kind: int, steps: list[Step], clock: dict[int, int]) -> None:
-    for states in History(kind).play(steps).states.values():
-        current = [None, *states]
-        incoming = [*reversed(states), states[0]]
-        expected = [kernels.row_join(x, y, clock, IDS) for x, y in zip(current, incoming, strict=True)]
-        assert kernels.rows_join(current, incoming, clock, IDS) == expected
-
-
-@kinds
 @given(steps=steps())
 @settings(max_examples=cases(60))
 def test_rows_covered_by_the_version_vector_change_nothing(kind: int, steps: list[Step]) -> None:

@@ -82,6 +82,12 @@ def test_a_lookup_goes_below_only_if_anything_is_there() -> None:
         assert found == [b"image", None, b"below elsewhere" if dirty or frozen is not None else None]
 
 
+def test_the_first_layer_with_a_key_wins_even_if_its_row_is_collected() -> None:
+    layers = {b"both": b"upper", b"gone": None}, {}, {b"both": b"lower", b"gone": b"stale", b"lower": b"only"}
+    images, places = kernels.layers_find(kernels.BucketState(), layers, [b"both", b"gone", b"nowhere", b"lower"] * 20)
+    assert images == [b"upper", None, None, b"only"] * 20 and places == list(range(2, 80, 4))
+
+
 def test_rows_are_returned_in_key_order() -> None:
     layer = filled(1)
     keys = sorted(layer.rows)[2:]
@@ -103,8 +109,8 @@ def test_newer_rows_come_once_from_the_upper_memtable() -> None:
     bucket.active.loose = {b"both": newer, b"known": old, b"gone": None}
     bucket.frozen.loose = {b"both": new, b"gone": new, b"frozen": new}
     keys = [b"both", b"known", b"gone", b"both", b"frozen"] * 20
-    assert kernels.layers_newer(bucket, keys, {1: 1}, 2**64 - 1) == [(b"both", newer), (b"frozen", new)]
-    assert kernels.layers_newer(bucket, keys, {1: 1}, 3) == [(b"both", newer)]
+    assert list(kernels.layers_newer(bucket, keys, {1: 1}, 2**64 - 1).pairs()) == [(b"both", newer), (b"frozen", new)]
+    assert list(kernels.layers_newer(bucket, keys, {1: 1}, 3).pairs()) == [(b"both", newer)]
     with pytest.raises(KeyError, match="elsewhere"):
         kernels.layers_newer(bucket, [b"elsewhere"], {}, 99)
 

@@ -7,12 +7,16 @@ import random
 import pytest
 
 from crdtsync import kernels
-from crdtsync.kernels import latest_set, presence_add, records_rows, rows_pack, rows_size
+from crdtsync.kernels import Entries, latest_set, presence_add, records_rows, rows_pack, rows_size
 from tests.kernels.encodings import record_pack
 from tests.kernels.test_blocks import Pairs, cursor_of, merge
 from tests.kernels.test_packing import BUCKET, STAMP, puts_of, random_records
 
 KEY_MAX = 495
+
+
+def gathered(pairs: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    return list(kernels.listing_gather(Entries(pairs)).pairs())
 
 
 def some_records(seed: int) -> tuple[dict[bytes, bytes], Pairs]:
@@ -23,10 +27,11 @@ def some_records(seed: int) -> tuple[dict[bytes, bytes], Pairs]:
 @pytest.mark.parametrize("seed", range(3))
 def test_rows_become_the_records_that_wrote_them_and_survive_the_column(seed: int) -> None:
     records, rows = some_records(seed)
-    listing, other = kernels.listing_gather(rows), (b"z\0l", latest_set(None, 5, 1, STAMP, b"\1"))
+    listing, other = gathered(rows), (b"z\0l", latest_set(None, 5, 1, STAMP, b"\1"))
     assert listing == list(records.items()) and kernels.listing_rows(listing) == rows
-    assert kernels.listing_split([*listing, other]) == ([other], listing, {0, 200})
-    assert kernels.listing_reach([*listing, other], rows_size(rows)) == (len(listing), rows_size(rows))
+    plain, packed, actors = kernels.listing_split(Entries([*listing, other]))
+    assert (list(plain.pairs()), list(packed.pairs()), actors) == ([other], listing, {0, 200})
+    assert kernels.listing_reach(Entries([*listing, other]), rows_size(rows)) == (len(listing), rows_size(rows))
     column, count = kernels.records_pack(listing, {0: 1, 200: 0})
     assert kernels.records_unpack(column, [200, 0]) == records
     last, _, checked, _ = kernels.records_check(column, 2, 2 * STAMP, 1000)
@@ -49,14 +54,14 @@ def test_rows_become_the_records_that_wrote_them_and_survive_the_column(seed: in
 )
 def test_a_map_that_no_single_write_has_made_stays_rows(second: tuple[bytes, bytes]) -> None:
     first, packed = (b"k\0ma\0l", latest_set(None, 1, 1, STAMP, b"\1")), record_pack(1, 1, STAMP, [(b"a", b"\1")])
-    assert kernels.listing_gather([first, second]) == [first, second]
-    assert kernels.listing_gather([(b"k\0m", packed), second]) == [first, second]
+    assert gathered([first, second]) == [first, second]
+    assert gathered([(b"k\0m", packed), second]) == [first, second]
 
 
 @pytest.mark.parametrize(("count", "pairs"), [(256, 1), (257, 257)])
 def test_a_very_wide_map_stays_rows(count: int, pairs: int) -> None:
     listing = [(b"k\0m", record_pack(0, 1, STAMP, [(b"%d" % number, b"\1") for number in range(count)]))]
-    assert len(kernels.listing_gather(listing)) == len(kernels.listing_gather(kernels.listing_rows(listing))) == pairs
+    assert len(gathered(listing)) == len(gathered(kernels.listing_rows(listing))) == pairs
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -67,7 +72,7 @@ def test_a_cursor_lists_the_rows_of_any_range(seed: int) -> None:
         start, stop, size = rng.randrange(20), -rng.randint(1, 20), rng.randrange(1, 2000)
         cursor, listing = cursor_of(blocks), []
         cursor.set_range(BUCKET + rows[start][0], BUCKET + rows[stop][0])
-        while page := cursor.rows(7, size, KEY_MAX, True):
+        while page := list(cursor.rows(7, size, KEY_MAX, True).pairs()):
             assert len(page) <= 7 and rows_size(kernels.listing_rows(page[:-1])) < size
             listing += page
         assert len(listing) < len(rows[start:stop])

@@ -228,7 +228,7 @@ def test_wrong_types_are_type_errors() -> None:
         lambda: kernels.row_join(1, image, {}, IDS),
         lambda: kernels.row_repair(image, None, IDS),
         lambda: kernels.row_conflict(image, None),
-        lambda: kernels.rows_join([image], [None], {}, IDS),
+        lambda: kernels.rows_merge(None, [(b"k", image)], {}, IDS, 0),
         lambda: kernels.rows_unpack(0, "text", b"", 0),
         lambda: kernels.keys_unpack(0, "text", 0),
         lambda: kernels.rows_actors([(b"k", None)]),
@@ -236,8 +236,3 @@ def test_wrong_types_are_type_errors() -> None:
     ):
         with pytest.raises(TypeError):
             call()
-
-
-def test_lists_of_unequal_length_do_not_join() -> None:
-    with pytest.raises(ValueError, match="differ in length"):
-        kernels.rows_join([None], [], {}, IDS)

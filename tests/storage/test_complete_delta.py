@@ -1,4 +1,4 @@
-"""The delta for an empty replica is packed as it is read, and equals one whose rows are collected and sorted first."""
+"""The delta for an empty replica is the same whether the event log or a scan finds its rows."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.storage.helpers import NO_BOUND, batch, open_store, publish, set_regi
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_streamed_chunks_equal_sorted_ones(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scanned_chunks_equal_logged_ones(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, store = random.Random(seed), open_store(slice_rows=1)
     publish(store)
     monkeypatch.setattr(view, "SLICE", rng.choice([1, 3, 20]))
@@ -30,10 +30,9 @@ def test_streamed_chunks_equal_sorted_ones(seed: int, monkeypatch: pytest.Monkey
         if in_table:
             store.checkpoint()
     part_bytes = rng.choice([1, 100, 1000, 10**6])
+    monkeypatch.setattr(delta_reader, "LOCKED_SLICES", 1000)
     collected = store.deltas.read("default", {}, part_bytes, NO_BOUND)
-    monkeypatch.setattr(delta_reader, "STREAMED_ROWS", 0)
     monkeypatch.setattr(delta_reader, "LOCKED_SLICES", 0)
-    monkeypatch.setattr(delta_reader, "sort_in_slices", None)  # only the other way to read needs it
     assert collected is not None and collected.parts
     assert store.deltas.read("default", {}, part_bytes, NO_BOUND) == collected
     assert store.deltas.read("default", {}, part_bytes, 50) is None

@@ -16,6 +16,7 @@ from crdtsync.clocks.vector import covers, join
 from crdtsync.rows.packed import Row
 from crdtsync.storage import view
 from crdtsync.storage.bucket import is_beyond
+from crdtsync.storage.core import COPIED_SLICES
 from crdtsync.storage.store import Store
 from crdtsync.storage.sync import delta_reader
 from crdtsync.storage.table.encoding import ROWS, physical
@@ -125,7 +126,7 @@ def test_snapshot_chunks_are_staged_in_slices(monkeypatch: pytest.MonkeyPatch) -
     part, _ = server.deltas.scan("default", b"", PART)
     t0 = server.buckets.clock("default")
     reader.staging.add("default", t0, reader.applier.decode("default", part), b"on")
-    assert len(turns) == 100 // SLICE - 1
+    assert len(turns) == 100 // (COPIED_SLICES * SLICE) > 1
     # A crash here resumes from before the chunk. b"" would mean that the snapshot is complete.
     assert all(turn == (t0, b"\0") for turn in turns)
     assert server.deltas.scan("default", b"\0", PART)[0] == part

@@ -42,8 +42,9 @@ class BackupLoader:
         with core.lock, core.errors:
             core.add_actors(core.actors.unknown(staged.actors))
             bucket = self._catalog.ensure(name)
-            keys, images = staged.columns(core.actors.index)
-            joined = self._applier.preview(bucket, keys, images)
+            rows = staged.entries(core.actors.index)
+            keys, images = rows.columns()
+            joined = self._applier.preview(bucket, rows)
             self._applier.report(bucket, joined)
             if covers(clock, self._catalog.clock(name)):
                 self._load(bucket, keys, images, layer_find(bucket, keys))

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections import deque
-from collections.abc import Iterable, Sequence
-from itertools import repeat
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, repeat
 from typing import Any
 
 import msgspec
@@ -12,7 +13,7 @@ import msgspec
 from crdtsync.clocks.hybrid import SKEW_ALARM, STAMP_FLOOR_LAST, stamp_of_ms
 from crdtsync.clocks.vector import Clock, covers, missing
 from crdtsync.errors import BadTransfer, RowDamaged
-from crdtsync.kernels import layer_find, row_dead, row_latest, row_repair, rows_beyond, rows_merge
+from crdtsync.kernels import Entries, row_latest, row_repair, rows_beyond, rows_merge
 from crdtsync.rows.packed import ApplyResult, PackedRows, Row
 from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.catalog import Catalog
@@ -23,13 +24,11 @@ from crdtsync.storage.sync.equivocation import contradiction
 from crdtsync.storage.sync.leftovers import Leftovers
 from crdtsync.storage.sync.races import Clash, Races
 from crdtsync.storage.sync.validate import (
-    Columns,
     ValidatedChunk,
     check_clock,
     check_events,
     check_no_duplicates,
     check_part,
-    columns_of,
 )
 from crdtsync.storage.table.encoding import flat, physical
 from crdtsync.storage.wal import record_types
@@ -46,9 +45,16 @@ class Joined(msgspec.Struct):
     images: list[bytes]
     before: Images
     skewed: int  # registers whose timestamp is far in the future
-    conflicts: list[Clash]  # registers with concurrent writes
+    conflicts: Sequence[int]  # for each register with concurrent writes, its index in these columns and in `incoming`
     suspects: list[Clash]  # incoming rows that may contradict ours
-    unstored: Sequence[bytes] = ()  # incoming tombstones that found no row
+    unstored: list[bytes]  # incoming tombstones that found no row
+    incoming: Entries
+
+    def clashes(self, last: int = sys.maxsize) -> Iterator[Clash]:
+        """Yield the registers with concurrent writes, or only the `last` ones."""
+        for at in range(max(len(self.conflicts) - 2 * last, 0), len(self.conflicts), 2):
+            ours, theirs = self.conflicts[at], self.conflicts[at + 1]
+            yield self.keys[ours], self.before[ours] or b"", self.incoming.pair(theirs)[1]
 
 
 class DeltaApplier:
@@ -117,7 +123,7 @@ class DeltaApplier:
             check_events(rows)
             if chunk.beyond(target) >= 0:
                 return None
-            chunks = [chunk.columns(core.actors.index)]
+            chunks = [chunk.entries(core.actors.index)]
             return self._join_chunks(held, chunks, events, {}, 0, strict=True, received=True)
 
     def _join_staged(
@@ -126,7 +132,7 @@ class DeltaApplier:
         """Join chunks whose actors all have an index."""
         actors = self._core.actors
         check_no_duplicates(staged)
-        held, chunks = self._catalog.ensure(bucket), map(ValidatedChunk.columns, staged, repeat(actors.index))
+        held, chunks = self._catalog.ensure(bucket), map(ValidatedChunk.entries, staged, repeat(actors.index))
         target, floor = actors.to_indexes(target), actors.to_indexes(floor)
         return self._join_chunks(held, chunks, target, floor, stamp_floor, strict=True, received=True)
 
@@ -159,32 +165,25 @@ class DeltaApplier:
         self, bucket: Bucket, rows: list[Row], target: Clock, floor: Clock, stamp_floor: int, strict: bool = False
     ) -> ApplyResult:
         """Join rows and version vectors, all with local indexes, in one WAL record. For `strict`, see `preview`."""
-        chunks = [columns_of(rows)] if rows else []
+        chunks = [Entries(rows)] if rows else []
         return self._join_chunks(bucket, chunks, target, floor, stamp_floor, strict)
 
     def _join_chunks(
-        self, bucket: Bucket, chunks: Iterable[Columns], target: Clock, floor: Clock, stamp_floor: int, strict: bool,
+        self, bucket: Bucket, chunks: Iterable[Entries], target: Clock, floor: Clock, stamp_floor: int, strict: bool,
         received: bool = False,
     ) -> ApplyResult:  # fmt: skip
         core = self._core
         repaired: list[Row] = []
         if bucket.damaged:
-            incoming = [row for chunk in chunks for row in zip(*chunk, strict=True)]
+            incoming = [row for chunk in chunks for row in chunk.pairs()]
             ordinary, repaired = self._split_repairs(bucket, incoming, target)
-            chunks = [columns_of(ordinary)]
+            chunks = [Entries(ordinary)]
         if received and bucket.expiring and self.leftovers.are_possible(bucket):
             self.leftovers.before_delta(bucket, chunks := list(chunks))
-        results: list[Joined] = []
-        for keys, images in chunks:
-            results.append(self.preview(bucket, keys, images, strict))
+        results = [self.preview(bucket, chunk, strict) for chunk in chunks]
         if repaired:
-            keys, images = columns_of(repaired)
-            results.append(self.merge(keys, [None] * len(keys), images, {}))
-        changed: list[bytes] = []
-        encoded: list[bytes] = []
-        for joined in results:
-            changed += joined.keys
-            encoded += joined.images
+            results.append(self.merge(None, Entries(repaired), {}))
+        changed, encoded = _chained([each.keys for each in results]), _chained([each.images for each in results])
         applied = ApplyResult(rows=len(changed))
         new_events, new_floor = missing(bucket.clock, target), missing(bucket.floor, floor)
         if applied.rows or new_events or new_floor or stamp_floor > bucket.stamp_floor:
@@ -199,7 +198,7 @@ class DeltaApplier:
                     core.deletions.raise_horizon(bucket.name, floor)
                 for joined in results:
                     bucket.install(joined.keys, joined.images, joined.before)
-                    if joined.unstored:
+                    if joined.unstored and not core.config.is_edge:  # only a server raises the GC horizon
                         bucket.note_unstored(joined.unstored)
                 bucket.claim(new_events)
                 bucket.raise_floor(new_floor, stamp_floor)
@@ -212,47 +211,37 @@ class DeltaApplier:
                 if joined.skewed or joined.conflicts:
                     applied.conflicts += self.report(bucket, joined)
             if received and applied.conflicts:
-                self.races.note(bucket, [clash for joined in results for clash in joined.conflicts])
+                self.races.note(bucket, (clash for joined in results for clash in joined.clashes()))
         return applied
 
-    def preview(self, bucket: Bucket, keys: list[bytes], incoming: list[bytes], strict: bool = False) -> Joined:
+    def preview(self, bucket: Bucket, incoming: Entries, strict: bool = False) -> Joined:
         """Compute the join of rows with a bucket without changing the bucket.
 
         With `strict`, raise BadTransfer for a row that contradicts ours. Raises RowDamaged.
         """
-        empty = not bucket.active.row_count() and bucket.frozen is None and not bucket.table_dirty
-        current: Images = [None] * len(keys) if empty else layer_find(bucket, keys)
-        joined = self.merge(keys, current, incoming, bucket.clock)
-        if len(joined.keys) < len(keys) and None in current and not self._core.config.is_edge:
-            # Only a server raises the GC horizon, so an edge node has no use for these.
-            joined.unstored = _unstored_tombstones(keys, current, incoming, set(joined.keys))
+        joined = self.merge(bucket, incoming, bucket.clock)
         if strict:
             for key, ours, theirs in joined.suspects:
                 if fault := contradiction(ours, theirs):
                     raise BadTransfer(f"Row {key!r} contradicts the stored row: {fault}.")
         return joined
 
-    def merge(self, keys: list[bytes], current: Images, incoming: list[bytes], clock: Clock) -> Joined:
-        """Compute the join of `incoming` with the rows `current`, whose version vector is `clock`."""
+    def merge(self, bucket: Bucket | None, incoming: Entries, clock: Clock) -> Joined:
+        """Compute the join of rows with a bucket, or with nothing, whose version vector counts as `clock`."""
         core = self._core
         alarm = stamp_of_ms(core.now_ms() + 1000 * SKEW_ALARM)
-        changed, images, before, skewed, conflicts, suspects = rows_merge(
-            keys, current, incoming, clock, core.actors.ids, alarm
-        )
-        if not conflicts and not suspects:
-            return Joined(changed, images, before, skewed, [], [])
-        pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (conflicts, suspects)]
-        return Joined(changed, images, before, skewed, conflicts=pairs[0], suspects=pairs[1])
+        return Joined(*rows_merge(bucket, incoming, clock, core.actors.ids, alarm), incoming)
 
     def report(self, bucket: Bucket, joined: Joined) -> int:
         """Count skewed timestamps and record the conflicts of a join. Return the number of conflicts."""
+        count = len(joined.conflicts) // 2
         if joined.skewed:
             self._core.counters["clock_skew_stamps"] += joined.skewed
-        if joined.conflicts:
-            self._core.counters["conflicts"] += len(joined.conflicts)
-        for conflict in joined.conflicts[-CONFLICTS_KEPT:]:
+        if count:
+            self._core.counters["conflicts"] += count
+        for conflict in joined.clashes(CONFLICTS_KEPT):
             self._record_conflict(bucket, *conflict)
-        return len(joined.conflicts)
+        return count
 
     def _record_conflict(self, bucket: Bucket, key: bytes, old: bytes, incoming: bytes) -> None:
         ids = self._core.actors.ids
@@ -288,7 +277,5 @@ class DeltaApplier:
             self._core.counters["rows_repaired"] += len(keys)
 
 
-def _unstored_tombstones(keys: list[bytes], current: Images, incoming: list[bytes], changed: set[bytes]) -> list[bytes]:
-    """Return the incoming tombstones that the join does not store, because their row has been collected."""
-    rows = zip(keys, current, incoming, strict=True)
-    return [theirs for key, ours, theirs in rows if ours is None and key not in changed and row_dead(theirs)]
+def _chained(lists: list[list[bytes]]) -> list[bytes]:
+    return lists[0] if len(lists) == 1 else list(chain.from_iterable(lists))

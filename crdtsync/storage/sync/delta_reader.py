@@ -2,50 +2,47 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import Overloaded
-from crdtsync.kernels import rows_newer
+from crdtsync.kernels import Entries, rows_newer
 from crdtsync.rows.packed import NO_ROWS, Delta, PackedRows, Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog, refuse_damaged
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync import hand_backs
-from crdtsync.storage.sync.packing import Packer, size_of
+from crdtsync.storage.sync.packing import Packer
 from crdtsync.storage.sync.rescue_file import MARK
 from crdtsync.storage.sync.snapshot_reader import counter_end, read_chunk
-from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
+from crdtsync.storage.util.timeslice import Sliced, run_to_end
 from crdtsync.storage.view import View
 
 LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, without a view: pushes are small
 MEMTABLE_GAIN = 8  # so is one of this many times as many rows from the memtables, which take about as long
 FEW_EVENTS = 64  # a delta of up to this many events is also packed under the lock
-STREAMED_ROWS = 10_000  # a replica with nothing is sent more table rows than this without collecting them first
-PACKED_PER_SLICE = 192 << 10  # bytes of such rows in a time slice: a millisecond or two. A pause follows each slice.
 FILTERED_CHUNKS = 16  # snapshot chunks that `scan_changes` examines for one page
 
 
 class SortedDelta:
     """The rows of a delta in key order, from which pages of any size can be cut."""
 
-    def __init__(self, rows: list[Row], target: Clock, packer: Packer) -> None:
+    def __init__(self, rows: Entries, target: Clock, packer: Packer) -> None:
         self._rows, self._packer = rows, packer
-        self.target, self.bytes = target, size_of(rows)
+        self.target, self.bytes = target, rows.used
 
     def page(self, after: bytes, part_bytes: int) -> tuple[PackedRows, bytes]:
         """Return the rows after the key `after`, and where any replica can resume (b"" at the end)."""
         rows = self._rows
-        start = end = bisect_right(rows, after, key=lambda row: row[0])
-        size, resume = 0, b""
-        while end < len(rows) and (size < part_bytes or rows[end][0] <= resume):
-            size += len(rows[end][0]) + len(rows[end][1])
-            if size >= part_bytes:
-                resume = counter_end(rows[end]) or rows[end][0]
-            end += 1
-        return self._packer.pack(rows[start:end]), resume if end < len(rows) else b""
+        start = rows.after(after)
+        end = rows.reach(start, len(rows), part_bytes)
+        if end == len(rows):
+            return self._packer.pack(rows, start), b""
+        last = rows.pair(end - 1)
+        resume = counter_end(last) or last[0]
+        end = rows.after(resume)
+        return self._packer.pack(rows, start, end), resume if end < len(rows) else b""
 
 
 class DeltaReader:
@@ -66,8 +63,9 @@ class DeltaReader:
             held = core.named.get(bucket)
             if held is not None and not held.damaged:
                 rows = self._small_delta(held, clock, bytes_max, FEW_EVENTS)
-                if rows and not held.damaged and self._packer.fit_one_chunk(rows, min(part_bytes, bytes_max)):
-                    return Delta([self._packer.pack(sorted(rows))], *self._versions(held))
+                if rows and not held.damaged and rows.used < min(part_bytes, bytes_max):
+                    rows.sort()
+                    return Delta(list(self._packer.chunks(rows)), *self._versions(held))
         return run_to_end(self.read_sliced(bucket, clock, part_bytes, bytes_max, may_estimate=False))
 
     def read_sliced(
@@ -94,13 +92,8 @@ class DeltaReader:
                 known = {} if view is None else core.actors.to_indexes(catalog.expand(bucket, clock))
                 has_part = bool(known if few is None else clock)
                 self.large_reads += has_part and (few is None or len(few) > most)
-            if view is not None and not known and held.rows > STREAMED_ROWS:
-                with closing(view):
-                    packed = yield from self._pack_sorted(view.sorted_rows(), part_bytes, bytes_max)
-                refuse_damaged(held)
-                return None if packed is None else Delta(packed, *versions)
             if view is None:
-                rows = few if size_of(few or []) <= bytes_max else None
+                rows = few if few is not None and few.used <= bytes_max else None
             else:
                 with closing(view):
                     # The table reuses no page while the view is open, so a read that is thrown away costs much disk.
@@ -110,11 +103,12 @@ class DeltaReader:
             refuse_damaged(held)
             if rows is None:
                 return None
+            rows.sort()
             chunks: list[PackedRows] = []
-            for chunk in self._packer.split((yield from sort_in_slices(rows)), part_bytes):
-                if chunks:
+            for chunk in self._packer.chunks(rows, part_bytes):
+                chunks.append(chunk)
+                if len(chunks) > 1:
                     yield
-                chunks.append(self._packer.pack(chunk))
             return Delta(chunks, *versions)
 
     def keys_written(self, bucket: str, after: Clock) -> list[str]:
@@ -128,34 +122,12 @@ class DeltaReader:
             names = {key.partition(b"\0")[0] for key, _ in held.rows_beyond(known)}
         return sorted(name.decode() for name in names if name and not name.startswith((MARK, hand_backs.PREFIX)))
 
-    def _pack_sorted(
-        self, slices: Iterable[list[Row]], part_bytes: int, bytes_max: int
-    ) -> Sliced[list[PackedRows] | None]:
-        """Pack ascending slices while they are in the CPU's cache. Return None once they exceed `bytes_max`."""
-        packer = self._packer
-        chunks: list[PackedRows] = []
-        rows: list[Row] = []
-        total = packed = yielded = 0
-        for found in slices:
-            total += size_of(found)
-            if total > bytes_max:
-                return None
-            rows += found
-            if total - packed > part_bytes:
-                *full, rows = packer.split(rows, part_bytes)
-                chunks += map(packer.pack, full)
-                packed = total - size_of(rows)
-            if not found or total - yielded >= PACKED_PER_SLICE:  # an empty slice stands for other work
-                yielded = total
-                yield
-        return chunks + [packer.pack(chunk) for chunk in packer.split(rows, part_bytes)]
-
     def _versions(self, held: Bucket) -> tuple[Clock, Clock, int, Clock]:
         """Return the fields of a Delta that follow its rows. The caller holds the lock."""
         catalog, name = self._catalog, held.name
         return catalog.clock(name), catalog.floor(name), held.stamp_floor, catalog.synced_clock(name)
 
-    def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int, most: int, more: int = 0) -> list[Row] | None:
+    def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int, most: int, more: int = 0) -> Entries | None:
         """Call `Bucket.small_delta`, without looking at retired actors if `clock` implies all of them."""
         among: dict[int, int] = {}
         if held.retired.rows:
@@ -180,7 +152,10 @@ class DeltaReader:
             with closing(view):
                 rows = yield from _collect_up_to(view.rows_beyond(known), bytes_max)
             refuse_damaged(held)
-            return None if rows is None else SortedDelta((yield from sort_in_slices(rows)), target, self._packer)
+            if rows is None:
+                return None
+            rows.sort()
+            return SortedDelta(rows, target, self._packer)
 
     def stream(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
         """Return the version vector of a durable state, and a lazy generator of its delta against `clock`.
@@ -202,16 +177,19 @@ class DeltaReader:
         return target, chunks
 
     def _stream(self, view: View, clock: Clock, part_bytes: int) -> Generator[PackedRows, None, None]:
-        packer = self._packer
-        rows: list[Row] = []
         with closing(view):
             yield NO_ROWS
-            for found in self._while_open(view, view.rows_beyond(clock)):
-                rows += found
-                if size_of(rows) >= part_bytes:
-                    yield from map(packer.pack, packer.split(sorted(rows), part_bytes))
-                    rows = []
-            yield from map(packer.pack, packer.split(sorted(rows), part_bytes))
+            slices = self._while_open(view, view.rows_beyond(clock))
+            while True:
+                rows = Entries()
+                for found in slices:
+                    rows.add(found)
+                    if rows.used >= part_bytes:
+                        break
+                if not rows:
+                    return
+                rows.sort()
+                yield from self._packer.chunks(rows, part_bytes)
 
     def _while_open(self, view: View, slices: Iterator[list[Row]]) -> Iterator[list[Row]]:
         while True:
@@ -253,24 +231,22 @@ class DeltaReader:
                 return NO_ROWS, b""
             refuse_damaged(held)
             known = core.actors.to_indexes(self._catalog.expand(bucket, clock))
-        found: list[Row] = []
+        found = Entries()
         with core.errors:
             for _ in range(FILTERED_CHUNKS):
                 rows, after = read_chunk(core, held, after, part_bytes)
-                found += rows_newer(rows, known)
-                if not after or 2 * size_of(found) >= part_bytes:
+                found.add(rows_newer(list(rows.pairs()), known))
+                if not after or 2 * found.used >= part_bytes:
                     break
             return self._packer.pack(found), after
 
 
-def _collect_up_to(slices: Iterable[list[Row]], bytes_max: int) -> Sliced[list[Row] | None]:
+def _collect_up_to(slices: Iterable[list[Row]], bytes_max: int) -> Sliced[Entries | None]:
     """Collect all slices, yielding after each. Return None once they exceed `bytes_max`."""
-    found: list[Row] = []
-    size = 0
+    found = Entries()
     for rows in slices:
-        size += size_of(rows)
-        if size > bytes_max:
+        found.add(rows)
+        if found.used > bytes_max:
             return None
-        found += rows
         yield
     return found

@@ -17,13 +17,23 @@ from itertools import chain
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.expiry import HEAD, RESTARTS, Get
 from crdtsync.errors import BatchTooLarge, CounterOverflow, RowDamaged, UnsupportedByMember
-from crdtsync.kernels import CELL, keys_between, row_cell, row_context, row_dead, row_join, row_kind, row_live_dots
+from crdtsync.kernels import (
+    CELL,
+    Entries,
+    keys_between,
+    row_cell,
+    row_context,
+    row_dead,
+    row_join,
+    row_kind,
+    row_live_dots,
+)
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import BoundedTxn, Txn, first_live, rows_below
 from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync.renewed import RenewedKeys, Scan
-from crdtsync.storage.sync.validate import Columns, ValidatedChunk
+from crdtsync.storage.sync.validate import ValidatedChunk
 from crdtsync.storage.traces import Traces
 from crdtsync.storage.writes import LocalWrites
 
@@ -43,10 +53,10 @@ class Leftovers:
         with self._core.lock:
             return bool(bucket.expiring) and self.may_write(bucket.name)
 
-    def before_delta(self, bucket: Bucket, chunks: Sequence[Columns]) -> None:
+    def before_delta(self, bucket: Bucket, chunks: Sequence[Entries]) -> None:
         """Prepare the join of a delta. The caller holds the store's lock."""
-        if restarts := [rowkey for keys, _ in chunks for rowkey in _restarts_among(keys)]:
-            incoming = {key: image for chunk in chunks for key, image in zip(*chunk, strict=True)}
+        if restarts := [rowkey for chunk in chunks for rowkey in _restarts_among(list(chunk))]:
+            incoming = {key: image for chunk in chunks for key, image in chunk.pairs()}
             for rowkey in restarts:
                 self._follow_restart(bucket, rowkey, incoming.get, partial(_rows_among, incoming))
 

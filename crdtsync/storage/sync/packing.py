@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 
 from crdtsync.config import Config
 from crdtsync.kernels import (
     CELL,
+    Entries,
     keys_pack,
     listing_gather,
     listing_reach,
@@ -15,13 +17,11 @@ from crdtsync.kernels import (
     records_pack,
     rows_actors,
     rows_pack,
-    rows_size,
 )
 from crdtsync.rows.keys import is_extension, parse
 from crdtsync.rows.packed import NO_ROWS, PackedRows, Row
 from crdtsync.storage.actors import Actors
 
-GROUP = 500  # rows whose sizes are summed in one call
 COUNTER_TYPES = b"gp"  # type bytes of the core types whose rows are counter cells
 
 
@@ -31,75 +31,53 @@ class Packer:
     def __init__(self, actors: Actors, config: Config) -> None:
         self._actors, self._config = actors, config
 
-    def pack(self, rows: list[Row]) -> PackedRows:
-        """Pack rows into one chunk."""
-        if not rows:
+    def pack(self, rows: Entries | list[Row], start: int = 0, stop: int = sys.maxsize) -> PackedRows:
+        """Pack the rows at indexes range(start, stop) into one chunk."""
+        stop = min(stop, len(rows))
+        if start >= stop:
             return NO_ROWS
-        ids = self._actors.ids
-        order = sorted(rows_actors(rows), key=ids.__getitem__)
-        keys, images = rows_pack(rows, dict(zip(order, range(len(order)), strict=True)))
-        return PackedRows(tuple(map(ids.__getitem__, order)), len(rows), keys, images)
+        actors, positions = self._table(rows_actors(rows, start, stop))
+        return PackedRows(actors, stop - start, *rows_pack(rows, positions, start, stop))
 
-    def pack_listing(self, listing: list[Row]) -> PackedRows:
+    def pack_listing(self, listing: Entries) -> PackedRows:
         """Pack sorted rows and packed records into one chunk, with as many maps as possible as packed records."""
         limit = self._config.cluster.part_bytes_max
         rows, records, writers = listing_split(listing_gather(listing))
         if not records:
             return self.pack(rows)
-        ids = self._actors.ids
-        order = sorted(rows_actors(rows) | writers, key=ids.__getitem__)
-        positions, actors = {index: at for at, index in enumerate(order)}, tuple(ids[index] for index in order)
+        actors, positions = self._table(rows_actors(rows) | writers)
         chunk = PackedRows(actors, len(rows), *rows_pack(rows, positions), *records_pack(records, positions))
         if chunk.size() > limit or listing_reach(records, limit)[1] >= limit:  # only rows can be sent in fragments
-            return self.pack(listing_rows(listing))
+            return self.pack(listing_rows(listing.pairs()))
         return chunk
 
-    def fit_one_chunk(self, rows: list[Row], part_bytes: int) -> bool:
-        """Return whether `split` would leave these rows together."""
-        most = self._config.actors_per_part_max
-        return rows_size(rows) < part_bytes and (len(self._actors.ids) <= most or len(rows_actors(rows)) <= most)
-
-    def pack_all(self, rows: list[Row]) -> list[PackedRows]:
-        """Pack rows into as many chunks as `actors_per_part_max` requires."""
-        return [self.pack(chunk) for chunk in self._split_by_actors(rows)] if rows else []
+    def chunks(self, rows: Entries, part_bytes: int = sys.maxsize) -> Iterator[PackedRows]:
+        """Pack rows into chunks of about `part_bytes` that each stay within `actors_per_part_max`."""
+        start = 0
+        while start < len(rows):
+            stop = max(rows.reach(start, len(rows), part_bytes), start + 1)
+            yield from self._within_actor_limit(rows, start, stop)
+            start = stop
 
     def pack_keys(self, keys: list[bytes]) -> PackedRows:
         """Pack row keys into a chunk without values."""
-        ids = self._actors.ids
-        owners = sorted({cell_owner(key) for key in keys} - {None}, key=lambda index: ids[index or 0])
-        positions = {index: at for at, index in enumerate(owners) if index is not None}
-        return PackedRows(tuple(ids[index] for index in positions), len(keys), keys_pack(keys, positions), b"")
+        actors, positions = self._table({owner for owner in map(cell_owner, keys) if owner is not None})
+        return PackedRows(actors, len(keys), keys_pack(keys, positions), b"")
 
-    def split(self, rows: list[Row], part_bytes: int) -> Iterator[list[Row]]:
-        """Split rows into chunks of about `part_bytes` that each stay within `actors_per_part_max`."""
-        start = size = 0
-        for at in range(0, len(rows), GROUP):
-            group = rows[at : at + GROUP]
-            group_size = size_of(group)
-            if size + group_size < part_bytes:
-                size += group_size
-                continue
-            for number, (key, image) in enumerate(group, at + 1):
-                size += len(key) + len(image)
-                if size >= part_bytes:
-                    yield from self._split_by_actors(rows[start:number])
-                    start, size = number, 0
-        if start < len(rows):
-            yield from self._split_by_actors(rows[start:])
-
-    def _split_by_actors(self, rows: list[Row]) -> Iterator[list[Row]]:
+    def _within_actor_limit(self, rows: Entries, start: int, stop: int) -> Iterator[PackedRows]:
         most = self._config.actors_per_part_max
-        if len(rows) > 1 and len(self._actors.ids) > most and len(rows_actors(rows)) > most:
-            half = len(rows) // 2
-            yield from self._split_by_actors(rows[:half])
-            yield from self._split_by_actors(rows[half:])
+        if stop - start > 1 and len(self._actors.ids) > most and len(rows_actors(rows, start, stop)) > most:
+            middle = (start + stop) // 2
+            yield from self._within_actor_limit(rows, start, middle)
+            yield from self._within_actor_limit(rows, middle, stop)
         else:
-            yield rows
+            yield self.pack(rows, start, stop)
 
-
-def size_of(rows: list[Row]) -> int:
-    """Return the bytes of all keys and values."""
-    return rows_size(rows)
+    def _table(self, indexes: set[int]) -> tuple[tuple[int, ...], dict[int, int]]:
+        """Return a chunk's actor table, and the position of each actor index in it."""
+        id_of = self._actors.ids.__getitem__
+        order = sorted(indexes, key=id_of)
+        return tuple(map(id_of, order)), dict(zip(order, range(len(order)), strict=True))
 
 
 def cell_owner(key: bytes) -> int | None:

@@ -14,6 +14,7 @@ from itertools import takewhile
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import BadTransfer, RowDamaged
+from crdtsync.kernels import Entries
 from crdtsync.rows.packed import ApplyResult
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.core import Core
@@ -134,7 +135,7 @@ class PageSpool:
         start: bytes | None = b""
         while start is not None:
             rows, start = hidden.scan_page(b"", start, core.slice_rows)
-            for packed in self._packer.pack_all(rows):
+            for packed in self._packer.chunks(Entries(rows)):
                 yield self._applier.decode(bucket, packed)
             core.let_others_in()
 

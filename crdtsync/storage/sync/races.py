@@ -6,7 +6,7 @@ that row. Two hubs that conflict there too are left to join their rows themselve
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from crdtsync.clocks.hybrid import written_ms
@@ -50,9 +50,10 @@ class Races:
         with core.lock:
             self.note(bucket, clashes, snapshot.peek)
 
-    def note(self, bucket: Bucket, clashes: Sequence[Clash], *unjoined: Get) -> None:
+    def note(self, bucket: Bucket, clashes: Iterable[Clash], *unjoined: Get) -> None:
         """Hold the store's lock. `unjoined` looks up the incoming rows, unless the bucket has them already."""
-        if not self._leftovers.may_write(bucket.name):
+        has_hub = bucket.scan(HUB_ENTITIES.encode(), limit=1, skip_damaged=True)
+        if not has_hub or not self._leftovers.may_write(bucket.name):
             return
         for rowkey, (stamp, _, _, payload, _) in list(self._of_programs(bucket, clashes, unjoined)):
             write = partial(races.note, rowkey=rowkey, ms=written_ms(stamp), payload=payload)
@@ -63,7 +64,7 @@ class Races:
             self._leftovers.on_written()
 
     def _of_programs(
-        self, bucket: Bucket, clashes: Sequence[Clash], unjoined: Sequence[Get]
+        self, bucket: Bucket, clashes: Iterable[Clash], unjoined: Sequence[Get]
     ) -> Iterator[tuple[bytes, tuple[int, int, int, bytes | None, int]]]:
         """Yield the row's key and the program's write, for each clash with a hub's write."""
         for rowkey, *images in (each for each in clashes if races.is_hubs_field(bucket.peek, each[0])):

@@ -108,7 +108,7 @@ class Replay:
         if bool(part.count) != bool(part.images):
             raise InvariantViolated("A chunk must be noted before it is split into fragments.")
         indexes = [self._core.actors.index[actor] for actor in part.actors]
-        return zip(*part_rows(part.count, part.keys, part.images, indexes), strict=True)
+        return part_rows(part.count, part.keys, part.images, indexes).pairs()
 
     def _add_entries(self, notes: ReplayNotes, sent: dict[tuple[int, bytes], Entry]) -> None:
         """Add each entry to its note. Of the acknowledged entries only the last one stays."""

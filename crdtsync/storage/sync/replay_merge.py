@@ -26,6 +26,7 @@ from crdtsync.clocks.vector import covers, join
 from crdtsync.kernels import (
     CELL,
     LATEST,
+    Entries,
     cell_reset,
     row_cell,
     row_context,
@@ -94,9 +95,9 @@ class ReplayMerge:
                 self._renew(key, image)
         self._exact.clear()
         rows = {key: self._as_replayed(key, image) for key, image in self._unsent(keys)}
-        incoming = {key: image for key, image in rows.items() if image is not None}
+        incoming = Entries([(key, image) for key, image in rows.items() if image is not None])
         fresh = self._fresh
-        joined = self._applier.merge(list(incoming), list(map(fresh.get, incoming)), [*incoming.values()], self.known)
+        joined = self._applier.merge(fresh, incoming, self.known)
         self._applier.report(fresh, joined)
         if joined.keys:
             self._staging.put_rows(fresh, (record_types.ROWS, fresh.number), joined.keys, joined.images, joined.before)

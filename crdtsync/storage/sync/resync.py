@@ -12,7 +12,7 @@ rescued.
 from __future__ import annotations
 
 from crdtsync.clocks.vector import Clock, covers, missing
-from crdtsync.kernels import CELL, row_cell, row_kind
+from crdtsync.kernels import CELL, Entries, row_cell, row_kind
 from crdtsync.rows.packed import PackedRows, Row
 from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.core import Core
@@ -100,7 +100,7 @@ class Resync:
         core.disk.write(name, encode_rescue(fresh.name, core.node, *content))
 
     def _chunks(self, rows: list[Row]) -> list[PackedRows]:
-        return [self._packer.pack(chunk) for chunk in self._packer.split(rows, self._core.config.part_bytes)]
+        return list(self._packer.chunks(Entries(rows), self._core.config.part_bytes))
 
 
 def fork_of(bucket: Bucket) -> Clock:

@@ -16,7 +16,7 @@ from typing import Any
 
 from crdtsync.clocks.vector import Clock, covers, join
 from crdtsync.errors import BadTransfer, CrdtsyncError, RowDamaged
-from crdtsync.kernels import pairs_take, row_covered
+from crdtsync.kernels import Entries, pairs_take, row_covered
 from crdtsync.rows.packed import ApplyResult
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.catalog import Catalog
@@ -31,7 +31,7 @@ from crdtsync.storage.sync.replay_notes import is_notes
 from crdtsync.storage.sync.rescue_file import rescue_name
 from crdtsync.storage.sync.resync import Resync, fork_of, is_replaying
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
-from crdtsync.storage.sync.validate import NOTHING, columns_of
+from crdtsync.storage.sync.validate import NOTHING
 from crdtsync.storage.table.encoding import flat, unflat
 from crdtsync.storage.table.kv import READ_BYTES_MAX
 from crdtsync.storage.wal import record_types
@@ -348,8 +348,8 @@ class SnapshotInstaller:
     def _merge(self, hidden: Bucket, staged: dict[bytes, bytes | None]) -> ApplyResult:
         """Join the live rows of some keys into the hidden bucket. `staged` is what that holds under them."""
         live = self._core.named[hidden.name]
-        keys, incoming = columns_of([(key, image) for key, image in staged.items() if image is not None])
-        joined = self._applier.preview(live, keys, incoming)
+        incoming = Entries([(key, image) for key, image in staged.items() if image is not None])
+        joined = self._applier.preview(live, incoming)
         images: dict[bytes, bytes | None] = dict(zip(joined.keys, joined.images, strict=True))
         for key in staged:
             if key not in images:

@@ -20,15 +20,15 @@ from typing import Any
 
 from crdtsync.clocks.vector import Clock, covers, join
 from crdtsync.errors import BadTransfer, RowDamaged
-from crdtsync.kernels import keys_bounds, layer_find, records_rows, row_context, row_covered
+from crdtsync.kernels import Entries, layer_find, listing_rows, row_context, row_covered
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
-from crdtsync.storage.core import Core
+from crdtsync.storage.core import COPIED_SLICES, Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.delta_apply import DeltaApplier, Images
-from crdtsync.storage.sync.validate import NO_BOUND, NOTHING, ValidatedChunk, check_clock, columns_of
+from crdtsync.storage.sync.validate import NO_BOUND, NOTHING, ValidatedChunk, check_clock
 from crdtsync.storage.table.encoding import flat, unflat
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload, payload_of
@@ -225,17 +225,19 @@ class SnapshotStaging:
     def _add_chunk(self, hidden: Bucket, staged: ValidatedChunk, resume: bytes) -> None:
         """Stage a chunk in slices. Its rows beyond all staged ones need no lookup, and such records stay packed."""
         core = self._core
-        (keys, images), records = staged.columns(core.actors.index), staged.records(core.actors.index)
-        end = self._end(hidden)
-        self._ends[hidden.number] = max(end, _bounds(keys)[1], next(reversed(records)) + END if records else b"")
-        overlapping = list(takewhile(end.__ge__, records))
-        field_keys, field_images = records_rows({prefix: records.pop(prefix) for prefix in overlapping})
+        rows, records = staged.entries(core.actors.index), staged.records(core.actors.index)
+        end, records_end = self._end(hidden), next(reversed(records)) + END if records else b""
+        overlapping = [(prefix, records.pop(prefix)) for prefix in list(takewhile(end.__ge__, records))]
+        fields = listing_rows(overlapping)
+        rows.add(fields)
+        rows.sort()
+        self._ends[hidden.number] = max(end, rows.key(len(rows) - 1) or b"", records_end)
         if records:
-            self._add_records(hidden, records, staged.record_bytes, staged.part.record_rows - len(field_keys))
-        keys, images, size = field_keys + keys, field_images + images, core.slice_rows
-        for at in range(0, max(len(keys), 1), size):
-            last = at + size >= len(keys)
-            self._add_slice(hidden, keys[at : at + size], images[at : at + size], end, resume if last else None)
+            self._add_records(hidden, records, staged.record_bytes, staged.part.record_rows - len(fields))
+        size = COPIED_SLICES * core.slice_rows
+        for at in range(0, max(len(rows), 1), size):
+            last = at + size >= len(rows)
+            self._add_slice(hidden, *rows.columns(at, at + size), end, resume if last else None)
             if not last:
                 core.let_others_in()
 
@@ -265,7 +267,7 @@ class SnapshotStaging:
     ) -> None:
         with self._core.lock:
             assert hidden.staged is not None
-            before: Images = [None] * len(keys) if _bounds(keys)[0] > end else layer_find(hidden, keys)
+            before: Images = [None] * len(keys) if keys and keys[0] > end else layer_find(hidden, keys)
             state = hidden.staged if resume is None else {**hidden.staged, "resume": resume}
             self.put_rows(hidden, (record_types.STAGED, hidden.number, state), keys, images, before)
             hidden.staged, hidden.meta_dirty = state, True
@@ -276,8 +278,7 @@ class SnapshotStaging:
         The hidden bucket's own vector may be larger: an interrupted attempt added the events it was about to merge.
         """
         # RULE: an absent row counts as collected only below the version vector at which the present rows were read
-        keys, images = columns_of(rows)
-        joined = self._applier.merge(keys, layer_find(hidden, keys), images, t0)
+        joined = self._applier.merge(hidden, Entries(rows), t0)
         self._applier.report(hidden, joined)
         if joined.keys:
             self.put_rows(hidden, (record_types.ROWS, hidden.number), joined.keys, joined.images, joined.before)
@@ -289,11 +290,6 @@ class SnapshotStaging:
             if at:
                 self._core.let_others_in()
             yield rows[at : at + size]
-
-
-def _bounds(keys: list[bytes]) -> tuple[bytes, bytes]:
-    """Return the least and the greatest key, or b"" for both if there is none."""
-    return keys_bounds(keys, 0, len(keys))[0] if keys else (b"", b"")
 
 
 def _count_events(hidden: Bucket, most: Clock) -> None:

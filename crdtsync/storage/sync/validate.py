@@ -19,6 +19,7 @@ from crdtsync.kernels import (
     LATEST,
     PRESENCE,
     VALUES,
+    Entries,
     keys_unpack,
     listing_rows,
     part_check,
@@ -38,11 +39,10 @@ from crdtsync.rows.packed import NO_ROWS, PackedRows, Row
 
 NO_BOUND = 2**64 - 1
 WRAPPER_BYTES_MAX = 2048  # extra bytes that an extension type may store in a list around a value, such as a rank
-Columns = tuple[list[bytes], list[bytes]]  # row keys and encoded rows
 
 
 class ValidatedChunk(msgspec.Struct, frozen=True):
-    """A fully validated chunk. Its keys, `rows`, `columns` and `local` leave out its packed records."""
+    """A fully validated chunk. Its keys, `rows`, `entries` and `local` leave out its packed records."""
 
     part: PackedRows
     last: list[int]  # for each actor in the chunk's table, the highest seq in any row; 0 if none
@@ -63,7 +63,7 @@ class ValidatedChunk(msgspec.Struct, frozen=True):
 
     def all_rows(self) -> list[Row]:
         """Return `rows`, followed by the rows that the packed records stand for."""
-        return self.rows + listing_rows(list(_records_of(self.part).items()))
+        return self.rows + listing_rows(_records_of(self.part).items())
 
     def beyond(self, clock: Clock, bound: int = 0) -> int:
         """Return the index of the first of `all_rows` with an event beyond `clock` ({actor id: seq}), or -1.
@@ -80,8 +80,8 @@ class ValidatedChunk(msgspec.Struct, frozen=True):
         """Return each actor's highest event in the rows, if it is beyond `clock` ({actor id: seq})."""
         return {actor: seq for actor, seq in zip(self.actors, self.last, strict=True) if seq > clock.get(actor, 0)}
 
-    def columns(self, index: Mapping[int, int]) -> Columns:
-        """Return the keys and the encoded rows, with local actor indexes."""
+    def entries(self, index: Mapping[int, int]) -> Entries:
+        """Return the rows with local actor indexes."""
         part = self.part
         return part_rows(part.count, part.keys, part.images, list(map(index.get, part.actors, repeat(0))))
 
@@ -90,13 +90,8 @@ class ValidatedChunk(msgspec.Struct, frozen=True):
         return records_unpack(self.part.records, [index[actor] for actor in self.actors])
 
     def local(self, index: Mapping[int, int]) -> list[Row]:
-        """Return the rows with local actor indexes."""
-        return list(zip(*self.columns(index), strict=True))
-
-
-def columns_of(rows: Sequence[Row]) -> Columns:
-    """Split rows into a key column and a column of encoded rows."""
-    return [key for key, _ in rows], [image for _, image in rows]
+        """Like `entries`, as a list."""
+        return list(self.entries(index).pairs())
 
 
 NOTHING = ValidatedChunk(NO_ROWS, [], b"", b"", ascending=True)
@@ -164,7 +159,7 @@ def check_no_duplicates(staged: Sequence[ValidatedChunk]) -> None:
     seen: set[bytes] = set()
     index = {actor: at for at, actor in enumerate(sorted({actor for part in parts for actor in part.actors}))}
     for part in parts:
-        seen.update(part.columns(index)[0])
+        seen.update(part.entries(index))
     if len(seen) != sum(part.part.count for part in parts):
         raise BadTransfer("A row appears twice in one delta.")
 

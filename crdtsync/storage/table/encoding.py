@@ -19,6 +19,7 @@ from crdtsync.kernels import (
     NUMBER,
     PLAIN_MAX,
     BlockCursor,
+    Entries,
     listing_gather,
     pairs_take,
     row_log_dots,
@@ -204,19 +205,19 @@ def read_rows(
     return chain.from_iterable(_read_pages(snapshot, bucket, start, stop, damage, min(wanted, DECODE_BATCH), clock))
 
 
-def read_listing(snapshot: Snapshot, bucket: int, start: bytes, most: int, size: int) -> list[Row]:
+def read_listing(snapshot: Snapshot, bucket: int, start: bytes, most: int, size: int) -> Entries:
     """Return up to `most` rows and packed records from the row key `start` on, of about `size` bytes at most.
 
     It stops before a long key or a corrupt row, which `read_rows` handles.
     """
     if len(start) >= STEM:
-        return []
+        return Entries()
     first, last, size = prefix(bucket) + start, prefix(bucket + 1), min(size, READ_BYTES_MAX)
     if hasattr(snapshot, "listing"):  # only LMDB's snapshots have packed entries
-        return cast("list[Row]", snapshot.listing(first, last, most, size))
+        return cast("Entries", snapshot.listing(first, last, most, size))
     rows: list[Row] = []
     table_read(pairs_take(snapshot.range(ROWS, first, last), most, size)[0], PREFIX + STEM, rows)
-    return listing_gather(rows)
+    return listing_gather(Entries(rows))
 
 
 def _read_pages(

@@ -496,12 +496,12 @@ class LmdbSnapshot:
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
 
-    def listing(self, start: bytes, stop: bytes, most: int, size: int) -> list[Row]:
+    def listing(self, start: bytes, stop: bytes, most: int, size: int) -> Entries:
         """Like the first list of `plain_rows`, but with packed records, and limited to about `size` bytes."""
         try:
             blocks = self._blocks(ROWS)
             if blocks is None or not blocks.set_range(start, stop):
-                return []
+                return Entries()
             return blocks.rows(most, size, PREFIX + STEM, packed=True)
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error

@@ -57,31 +57,32 @@ def overstate_the_version_vector(patch: Patch) -> None:
     patch.setattr(DeltaReader, "_versions", buggy_versions)
 
 
-def lose_removals_in_a_merge(patch: Patch) -> None:
-    """A merge ignores tombstones for rows that exist locally."""
+def ignore_in_a_merge(patch: Patch, is_ignored: Any) -> None:
+    """Let a merge keep the local row wherever `is_ignored(mine, incoming)` holds."""
     merge = delta_apply.rows_merge
 
-    def buggy_merge(keys: Any, current: list[Any], incoming: list[Any], *rest: Any) -> Any:
-        pairs = zip(current, incoming, strict=True)
-        return merge(keys, current, [m if m is not None and kernels.row_dead(row) else row for m, row in pairs], *rest)
+    def buggy_merge(bucket: Any, incoming: kernels.Entries, *rest: Any) -> Any:
+        rows = [(key, bucket and bucket.get(key), row) for key, row in incoming.pairs()]
+        kept = [(key, mine if mine is not None and is_ignored(mine, row) else row) for key, mine, row in rows]
+        return merge(bucket, kernels.Entries(kept), *rest)
 
     patch.setattr(delta_apply, "rows_merge", buggy_merge)
+
+
+def lose_removals_in_a_merge(patch: Patch) -> None:
+    """A merge ignores tombstones for rows that exist locally."""
+    ignore_in_a_merge(patch, lambda mine, row: kernels.row_dead(row))
 
 
 def decide_ties_by_arrival(patch: Patch) -> None:
     """When two register writes have the same stamp, each replica keeps the one that it received first."""
-    merge = delta_apply.rows_merge
 
     def tied(mine: Any, row: Any) -> bool:
-        if mine is None or not kernels.row_kind(mine) == kernels.row_kind(row) == kernels.LATEST:
+        if not kernels.row_kind(mine) == kernels.row_kind(row) == kernels.LATEST:
             return False
         return bool(kernels.row_latest(mine)[0] == kernels.row_latest(row)[0])
 
-    def buggy_merge(keys: Any, current: list[Any], incoming: list[Any], *rest: Any) -> Any:
-        pairs = zip(current, incoming, strict=True)
-        return merge(keys, current, [m if tied(m, row) else row for m, row in pairs], *rest)
-
-    patch.setattr(delta_apply, "rows_merge", buggy_merge)
+    ignore_in_a_merge(patch, tied)
 
 
 def apply_chunks_on_arrival(patch: Patch) -> None:
