@@ -21,6 +21,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows, rule
 from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.held_rows import Row, open_finding
+from crdtsync.hub.recovery.open_gaps import compared_gap
 from crdtsync.hub.recovery.proofs import key_fields
 from crdtsync.hub.recovery.rule import Change, Side
 from crdtsync.hub.rules.storage_classes import has_other_class
@@ -87,28 +88,39 @@ class Case:
     def note_undone(self, earlier: EarlierValues) -> None:
         if self.conflict is None or self.conflict["findings"] != self.finding_ids:
             links = {route.flow.system: route.flow.link for route in self.readers if route.flow.link in self.found}
-            sides = (side for side in self._as_held[0] if side.knows_base and side.system in links)
-            self.undone = {side.system: self._undone_in(side, links[side.system], earlier) for side in sides}
+            self.undone = {
+                side.system: self._undone_in(side, link, earlier) if side.knows_base else self._outdated_in(side, link)
+                for side in self._as_held[0]
+                if (link := links.get(side.system))
+            }
+
+    def _outdated_in(self, side: Side, link: str) -> list[str]:
+        """A row of a record that was deleted after the hub's backup is probably a copy that the hub has forgotten."""
+        gap, merged = compared_gap(self._work.state, self._flows[link].name), self._record.merged
+        is_deleted_since = gap is not None and not merged.exists and 0 < gap.state_time < merged.deleted_at
+        return [EXISTS] if is_deleted_since and side.row[EXISTS] else []
 
     def _undone_in(self, side: Side, link: str, earlier: EarlierValues) -> list[str]:
         """Return all differences of a restored row but the values that its record is known never to have had.
 
-        A total says nothing about the sales in it, and a row that has gone or come back is more often the restore's.
+        A total says nothing about the sales in it.  A row that has gone or come back is the restore's too, unless it
+        has such a value and a generated key.  The restore has set the sequence back, so that row is probably a new one.
         """
         merged = self._record.merged
-        if EXISTS in side.base:
-            return sorted(side.base) if merged.version else []
-        if self._may_be_other_row(side, link):
-            return sorted(side.base.keys() & side.row.keys())
 
         def is_new(name: str) -> bool:
-            if (values := earlier.of(self._record.key, name)) is None:
+            if name in self.counters or (values := earlier.of(self._record.key, name)) is None:
                 return False
             values = [self._form(self._flows[link], name, each) for each in values]
-            is_known = bool(values) or merged.time_of(name) <= max(merged.time_of(EXISTS), INITIAL)
-            return is_known and not any(equal(side.row[name], each) for each in values)
+            is_unchanged = merged.exists and merged.time_of(name) <= max(merged.time_of(EXISTS), INITIAL)
+            return (bool(values) or is_unchanged) and not any(equal(side.row[name], each) for each in values)
 
-        return sorted(name for name in side.base.keys() & side.row.keys() if name in self.counters or not is_new(name))
+        if EXISTS in side.base:
+            has_new_value = any(map(is_new, fields_of(side.row)))
+            is_other_row = has_new_value and has_generated_key(self._work.state, self._flows[link])
+            return sorted(side.base) if merged.version and not is_other_row else []
+        changed = sorted(side.base.keys() & side.row.keys())
+        return changed if self._may_be_other_row(side, link) else [name for name in changed if not is_new(name)]
 
     def _may_be_other_row(self, side: Side, link: str) -> bool:
         """A restore sets a sequence back, so a new row can have a lost one's id.  Only a local id tells them apart."""
@@ -147,8 +159,10 @@ class Case:
                 return None
         row: Snapshot = {EXISTS: link.exists}
         for name, value in self._without_levels(fields_of(link.known | link.pending)).items() if link.exists else ():
+            if name not in base and name not in self.counters and _is_stray(link, name):
+                continue
             is_written = writer is not None and writer.mapper.sends(name) and not merged.open_conflict(name)
-            if (is_written or name in changed) and counts(policies.get(name), value):
+            if (is_written or name in changed or EXISTS in base) and counts(policies.get(name), value):
                 row[name] = self._form(route.flow, name, moved(value, amounts[name], 0) if name in amounts else value)
         base = {name: value if name == EXISTS else self._form(route.flow, name, value) for name, value in base.items()}
         is_outside = has_subset and not (self.conflict and route.flow.system in self.conflict["within"])
@@ -299,3 +313,11 @@ class Case:
         changed = {name: each for name, each in fields_of(kept).items() if not equal(each, self.row.get(name))}
         amounts = {name: moved(0, self.row.get(name), changed.pop(name)) for name in self.counters & changed.keys()}
         return {"missing_like": sorted(missing), "new_like": sorted(new), "changes": [changed, amounts]}
+
+
+def _is_stray(link: Link, name: str) -> bool:
+    """Return whether a row has got a value that was meant for the row which had its key just before."""
+    written, edit = link.written.get(name), link.edits.get(name)
+    if written is None or name in link.pending:
+        return False
+    return not (equal(link.known[name], written.stored) or (edit is not None and equal(link.known[name], edit.value)))

@@ -1,8 +1,8 @@
 """Takes a site's links into the hub's bucket, unless they change or would fetch records that the site does not hold.
 
 A refused link stays in the site's bucket, and so does its row in the site's database.  It is judged again when the site
-changes it, and when a record that was in its way enters the site's subset.  The rows that refer to a refused new row
-wait with it.  A refused edit is dropped if its row leaves the site.
+changes it, when a record that was in its way enters the site's subset, and now and then.  The rows that refer to a
+refused new row wait with it.  A refused edit is dropped if its row leaves the site.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from crdtsync.hub.records.stored import read_link, read_merged, read_published, 
 from crdtsync.hub.relay import stale
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
+from crdtsync.hub.relay.grants import Grants
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.rules.subsets.graph import Name, Reach
 from crdtsync.hub.store import state
@@ -36,6 +37,10 @@ FOREIGN_RELATIVE = REFUSAL + (
     "office."
 )
 REFUSED_PARENT = REFUSAL + "it refers to a row that the office has refused. Correct that row at {site} first."
+ATTACHED = (
+    "{site} has made {entity}:{key} refer to a row that did not exist, and a row outside its subset has that key now. "
+    "Correct the reference. If it is right, delete {entity}:{key}, and enter it again at the office."
+)
 NO_REACH = Reach(set(), set(), set(), set())
 
 LinkName = tuple[str, str, str]  # an entity, the prefix of its links' rows, and a key
@@ -87,8 +92,9 @@ class Links:
     def __init__(self, hub: State, system: str, copy: SiteCopy, refusals: Refusals, audiences: Audiences) -> None:
         self._hub, self._system, self._copy, self._refusals, self._audiences = hub, system, copy, refusals, audiences
         self.layouts: Mapping[str, EntityLinks] = {}
-        self.stale = stale.StaleRows(hub, system)
+        self.stale, self.grants = stale.StaleRows(hub, system), Grants(hub, system, copy.store)
         self._refused: dict[LinkName, _Offer] = {}
+        self._attached: Name | None = None  # that the status names
 
     def own(self, entity: str) -> dict[str, LinkInfo]:
         """Return the site's links of an entity, by their prefix."""
@@ -97,8 +103,12 @@ class Links:
     def may_change(self, entity: str, key: str) -> bool:
         """Return whether the site holds the record, or no record has this key."""
         name = Row(False, state.merged_prefix(entity) + key)
-        holds = is_live(name.read(self._copy.store)) and not self.is_hidden(entity, key)
+        holds = self._was_given(entity, key) and not self.is_hidden(entity, key)
         return holds or not is_live(name.read(self._hub))
+
+    def _was_given(self, entity: str, key: str) -> bool:
+        copy = Row(False, state.merged_prefix(entity) + key).read(self._copy.store)
+        return is_live(copy) or self.grants.valid(entity, key) is not None
 
     def is_hidden(self, entity: str, key: str) -> bool:
         """Return whether the site has only a stale row of a record outside its subset."""
@@ -121,6 +131,19 @@ class Links:
 
     def is_refused(self, prefix: str, key: str) -> bool:
         return self._refusals.has(prefix + key)
+
+    @property
+    def refused(self) -> Collection[LinkName]:
+        return self._refused.keys()
+
+    def report_attached(self, barred: Iterable[tuple[Name, Name]]) -> None:
+        """Name the first of the site's rows whose missing parents have appeared elsewhere; see `dangling.py`."""
+        name = min((child for child, parent in barred if not self._may_reach(*parent)), default=None)
+        if name != self._attached or name is None:
+            self._refusals.remove(ATTACHED)
+        if name is not None:
+            self._refusals.add(ATTACHED, ATTACHED.format(site=self._copy.name, entity=name[0], key=name[1]))
+        self._attached = name
 
     def waiting_for(self, records: Collection[Name]) -> list[LinkName]:
         """Return the refused links that any of these records is in the way of."""
@@ -196,7 +219,7 @@ class Links:
     def _is_about_record(self, entity: str, prefix: str, key: str) -> bool:
         """Return whether a deletion concerns the record with that key, rather than a row that was refused."""
         if self.is_refused(prefix, key):
-            return is_live(Row(False, state.merged_prefix(entity) + key).read(self._copy.store))
+            return self._was_given(entity, key)
         return self.may_change(entity, key)
 
     def _reach(self, entity: str, key: str, theirs: Link, ours: Link) -> Reach:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, repeat
@@ -22,7 +21,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.equivocation import contradiction
 from crdtsync.storage.sync.leftovers import Leftovers
-from crdtsync.storage.sync.races import Clash, Races
+from crdtsync.storage.sync.races import Races
 from crdtsync.storage.sync.validate import (
     ValidatedChunk,
     check_clock,
@@ -36,6 +35,7 @@ from crdtsync.storage.wal.record_types import payload_of
 
 Images = list[bytes | None]
 CONFLICTS_KEPT = 100  # recent conflicts that `status` reports
+Clash = tuple[bytes, bytes, bytes]  # a row's key, our version, and the incoming one
 
 
 class Joined(msgspec.Struct):
@@ -50,8 +50,8 @@ class Joined(msgspec.Struct):
     unstored: list[bytes]  # incoming tombstones that found no row
     incoming: Entries
 
-    def clashes(self, last: int = sys.maxsize) -> Iterator[Clash]:
-        """Yield the registers with concurrent writes, or only the `last` ones."""
+    def clashes(self, last: int) -> Iterator[Clash]:
+        """Yield the `last` registers with concurrent writes."""
         for at in range(max(len(self.conflicts) - 2 * last, 0), len(self.conflicts), 2):
             ours, theirs = self.conflicts[at], self.conflicts[at + 1]
             yield self.keys[ours], self.before[ours] or b"", self.incoming.pair(theirs)[1]
@@ -63,7 +63,7 @@ class DeltaApplier:
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, leftovers: Leftovers) -> None:
         self._core, self._catalog, self._identity, self.leftovers = core, catalog, identity, leftovers
         self.conflicts: deque[Conflict] = deque(maxlen=CONFLICTS_KEPT)
-        self.races = Races(core, identity, leftovers)
+        self.races = Races(core, catalog, identity, leftovers)
 
     def has_room(self) -> bool:
         """Return whether more rows may be applied before the next checkpoint."""
@@ -124,7 +124,7 @@ class DeltaApplier:
             if chunk.beyond(target) >= 0:
                 return None
             chunks = [chunk.entries(core.actors.index)]
-            return self._join_chunks(held, chunks, events, {}, 0, strict=True, received=True)
+            return self._join_chunks(held, chunks, events, {}, 0, strict=True, sender=target)
 
     def _join_staged(
         self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
@@ -133,8 +133,8 @@ class DeltaApplier:
         actors = self._core.actors
         check_no_duplicates(staged)
         held, chunks = self._catalog.ensure(bucket), map(ValidatedChunk.entries, staged, repeat(actors.index))
-        target, floor = actors.to_indexes(target), actors.to_indexes(floor)
-        return self._join_chunks(held, chunks, target, floor, stamp_floor, strict=True, received=True)
+        clock, floor = actors.to_indexes(target), actors.to_indexes(floor)
+        return self._join_chunks(held, chunks, clock, floor, stamp_floor, strict=True, sender=target)
 
     def check_versions(
         self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
@@ -170,16 +170,18 @@ class DeltaApplier:
 
     def _join_chunks(
         self, bucket: Bucket, chunks: Iterable[Entries], target: Clock, floor: Clock, stamp_floor: int, strict: bool,
-        received: bool = False,
+        sender: Clock | None = None,
     ) -> ApplyResult:  # fmt: skip
-        core = self._core
+        """`sender` is the version vector, with actor ids, of the peer from which the rows were received."""
+        core, received, chunks = self._core, sender is not None, list(chunks)
         repaired: list[Row] = []
         if bucket.damaged:
             incoming = [row for chunk in chunks for row in chunk.pairs()]
             ordinary, repaired = self._split_repairs(bucket, incoming, target)
             chunks = [Entries(ordinary)]
         if received and bucket.expiring and self.leftovers.are_possible(bucket):
-            self.leftovers.before_delta(bucket, chunks := list(chunks))
+            self.leftovers.before_delta(bucket, chunks)
+        raced = [] if sender is None else self.races.in_delta(bucket, chunks, sender)
         results = [self.preview(bucket, chunk, strict) for chunk in chunks]
         if repaired:
             results.append(self.merge(None, Entries(repaired), {}))
@@ -210,8 +212,7 @@ class DeltaApplier:
             for joined in results:
                 if joined.skewed or joined.conflicts:
                     applied.conflicts += self.report(bucket, joined)
-            if received and applied.conflicts:
-                self.races.note(bucket, (clash for joined in results for clash in joined.clashes()))
+            self.races.write(bucket, raced)
         return applied
 
     def preview(self, bucket: Bucket, incoming: Entries, strict: bool = False) -> Joined:
