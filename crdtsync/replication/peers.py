@@ -109,7 +109,7 @@ class Push(msgspec.Struct, frozen=True):
     claim: Clock
     sent_at: float
     size: int  # bytes of its rows
-    rows_per_event: float  # below 1 if rows were overwritten while it was collected
+    is_overwritten: bool  # it is large, and many of its rows were overwritten while it was collected
 
 
 class Peer:

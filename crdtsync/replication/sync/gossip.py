@@ -189,7 +189,7 @@ class Gossip:
                 ready.append((peer, capped(believed, clock)))  # peers that are ahead in different ways share a base
         due = NEVER
         for peer, base in ready:
-            due = min(due, self._collect_until(peer, bucket, events_missing(base, clock)))
+            due = min(due, self._collect_until(peer, bucket, base, clock))
             if due <= ctx.now:
                 self._push_now(bucket, ready, clock)
                 return
@@ -199,13 +199,13 @@ class Gossip:
             peer.waiting.add(bucket)
             self.busy_until[bucket] = ctx.now + BUSY_SECONDS
 
-    def _collect_until(self, peer: Peer, bucket: str, events: int) -> float:
-        """Return when a push of so many events is due. NEVER: not before the peer has acknowledged a large one."""
-        if events <= LIGHT_EVENTS:
+    def _collect_until(self, peer: Peer, bucket: str, base: Clock, clock: Clock) -> float:
+        """Return when the push from `base` to `clock` is due. NEVER: after the peer has acknowledged a large one."""
+        delivery = self.deliveries.get(peer.node)
+        if (delivery is None and peer.in_flight_bytes <= SMALL) or events_missing(base, clock) <= LIGHT_EVENTS:
             return self.ctx.now
         if any(push.size > SMALL for push in peer.in_flight.get(bucket, {}).values()):
             return NEVER
-        delivery = self.deliveries.get(peer.node)
         return delivery.collect_until if delivery is not None and delivery.bucket == bucket else self.ctx.now
 
     def _push_now(self, bucket: str, ready: list[tuple[Peer, Clock]], clock: Clock) -> None:
@@ -291,11 +291,11 @@ class Gossip:
             peer.paused[bucket] = ctx.now + BULK_PAUSE
             self.advertise_to.append((peer.link, bucket))
             return
-        size = part.rows.size()
+        size, is_overwritten = part.rows.size(), False
         if size > SMALL:
             self.busy_until[bucket] = ctx.now + BUSY_SECONDS
-        rows_per_event = part.rows.count / max(events_missing(part.base, part.target), 1)
-        peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, size, rows_per_event))
+            is_overwritten = part.rows.count < OVERWRITTEN * events_missing(part.base, part.target)
+        peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, size, is_overwritten))
         ctx.counters["pushes"] += 1
         ctx.counters["rows_sent"] += part.rows.count
         ctx.counters["row_bytes_sent"] += size  # "bytes_sent" is the transport's total
@@ -309,7 +309,7 @@ class Gossip:
                 push, now = in_flight[credit.transfer], self.ctx.now
                 if push.size > SMALL:
                     seconds = now - push.sent_at
-                    pause = min(COLLECT_DELIVERIES * seconds, COLLECT_MAX) if push.rows_per_event < OVERWRITTEN else 0
+                    pause = min(COLLECT_DELIVERIES * seconds, COLLECT_MAX) if push.is_overwritten else 0
                     self.deliveries[peer.node] = Delivery(push.size, seconds, now, bucket, now + pause)
                     self.busy_until[bucket] = now + BUSY_SECONDS
                 peer.acknowledged(bucket, credit.transfer)
