@@ -19,7 +19,7 @@ from crdtsync.clocks.vector import Clock, covers
 from crdtsync.datatypes import races
 from crdtsync.datatypes.expiry import Get
 from crdtsync.errors import CrdtsyncError, RowDamaged
-from crdtsync.kernels import LATEST, keys_between, row_covered, row_kind, row_latest
+from crdtsync.kernels import LATEST, Entries, row_covered, row_kind, row_latest
 from crdtsync.rows import keys, values
 from crdtsync.rows.hub_keys import HUB_FORMAT_ROW, HUB_RECORD_STATES, entity_of, merged_row_of
 from crdtsync.rows.packed import Row
@@ -29,7 +29,6 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.leftovers import Leftovers
-from crdtsync.storage.sync.validate import Columns
 
 NO_STATE = values.encode(b"")  # stands for a merged state that a hub has removed
 
@@ -61,9 +60,9 @@ class Races:
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, leftovers: Leftovers) -> None:
         self._core, self._catalog, self._identity, self._leftovers = core, catalog, identity, leftovers
 
-    def in_delta(self, bucket: Bucket, chunks: Sequence[Columns], sender: Clock) -> list[Note]:
+    def in_delta(self, bucket: Bucket, chunks: Sequence[Entries], sender: Clock) -> list[Note]:
         """Return the notes to write after the join of a delta. `sender` has actor ids. Hold the store's lock."""
-        if not (_has_hub(bucket) or any(keys_between(some, 0, *HUB_RECORD_STATES, 1) for some, _ in chunks)):
+        if not (_has_hub(bucket) or any(map(_has_record_state, chunks))):
             return []
         known = self._core.actors.to_indexes(self._catalog.expand(bucket.name, sender))
         unsent = sum(max(seq - known.get(actor, 0), 0) for actor, seq in bucket.clock.items())
@@ -72,11 +71,11 @@ class Races:
         # Both sides have changed such a record, so it is enough to look through the smaller one's changes.
         few = None
         with suppress(RowDamaged):  # the join must go on, since it may bring the remedy
-            few = bucket.small_delta(known, sum(len(some) for some, _ in chunks), sys.maxsize)
-        maps = _maps_of(chain.from_iterable(some for some, _ in chunks) if few is None else (key for key, _ in few))
+            few = bucket.small_delta(known, sum(map(len, chunks)), sys.maxsize)
+        maps = _maps_of(chain.from_iterable(chunks) if few is None else few)
         if not maps:
             return []
-        incoming = {key: image for chunk in chunks for key, image in zip(*chunk, strict=True)}
+        incoming = {key: image for chunk in chunks for key, image in chunk.pairs()}
         by_map: dict[bytes, list[Row]] = {}
         for row in incoming.items():
             if (prefix := keys.map_prefix(row[0])) in maps:
@@ -137,6 +136,12 @@ class Races:
 
 def _has_hub(bucket: Bucket) -> bool:
     return bucket.peek(HUB_FORMAT_ROW) is not None
+
+
+def _has_record_state(rows: Entries) -> bool:
+    start, stop = HUB_RECORD_STATES
+    rows.sort()
+    return rows.after(start) < rows.after(stop)
 
 
 def _maps_of(rowkeys: Iterable[bytes]) -> set[bytes]:
