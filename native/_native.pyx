@@ -43,6 +43,11 @@ Fast paths and API:
     fast_write  single writes, and the store's lock
     drafts      several operations in one transaction
     transactions  reading, writing and removing the rows of a transaction
+    verbs       running the operations of a transaction
+    commits     beginning and committing a transaction
+    request_ids the table of request ids
+    expiry_rules  what an operation on a key with a deadline does
+    movements   the loop over a ledger's movements
     records     dicts written to maps
     batches     opening a batch, adding an operation, and applying a small batch
     bulk        columnar reads and writes
@@ -165,5 +170,9 @@ include "tokens.pxi"
 include "frames.pxi"
 include "pages.pxi"
 include "expiry.pxi"
-include "request_writes.pxi"
+include "expiry_rules.pxi"
+include "movements.pxi"
+include "request_ids.pxi"
+include "commits.pxi"
+include "verbs.pxi"
 include "tombstones.pxi"

@@ -46,6 +46,22 @@ cdef int note_operation(Writer writer, str name, verb, PlaceState place, argumen
     return True
 
 
+def operations_size(list operations not None):
+    """Return what operations count towards a batch's limit, and whether one is durable. Raises ValueTooLarge."""
+    cdef Py_ssize_t size = 0
+    cdef bint is_durable = False, are_elements = False
+    cdef object last = None
+    cdef PlaceState place
+    for verb, place, argument in operations:
+        if verb is not last:
+            last, is_durable, are_elements = verb, is_durable or verb.durable, verb.takes in ("element", "elements")
+        for part in <list>argument if type(argument) is list else [argument]:
+            size += OPERATION_BYTES + (len(part) if type(part) is bytes else 0)
+            if are_elements and len(place.prefix) + len(part) > ELEMENT_KEY_MAX:
+                (<object>place).element(part)  # which raises
+    return size, is_durable
+
+
 def batch_registers(backend, verb, keys, values):
     """Add an operation that sets an lwwregister for each key to a node's open batch, as the handles would.
 
@@ -159,17 +175,6 @@ cdef uint64_t write_small(Writer writer, str name, list operations, uint64_t* do
     if writer.refuses_writes or len(operations) > SMALL_BATCH:
         return 0
     return <uint64_t>max(write_operations(writer, name, operations, dot), 0)
-
-
-def write_batch(Writer writer not None, str name not None, list operations not None):
-    """Apply a small batch to the bucket `name`, like `Writer.write_all`.
-
-    Returns its WAL record number, its actor index and the seqs of its last and first event; or None if nothing has
-    changed and the slow path is needed.
-    """
-    cdef uint64_t[3] dot
-    cdef uint64_t record = write_small(writer, name, operations, dot)
-    return (record, dot[0], dot[1], dot[2]) if record else None
 
 
 def fast_enter(type kind not None, current):

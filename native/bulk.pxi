@@ -166,7 +166,7 @@ def payloads_pack(list values not None, Py_ssize_t most):
     try:
         for number in range(count):
             start = data.size
-            if not put_value(&data, <object>PyList_GET_ITEM(values, number)) or data.size - start > most:
+            if not put_column_value(&data, <object>PyList_GET_ITEM(values, number)) or data.size - start > most:
                 return b"", b"", number
             end = data.size
             memcpy(ends + 8 * (number + 1), &end, 8)
@@ -175,7 +175,7 @@ def payloads_pack(list values not None, Py_ssize_t most):
         close_buffer(&data)
 
 
-cdef int put_value(Buffer* out, object value) except -1:
+cdef int put_column_value(Buffer* out, object value) except -1:
     """Write the canonical encoding of a scalar. Returns False for any other value."""
     cdef const char* text
     cdef Py_ssize_t size

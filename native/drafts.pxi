@@ -3,7 +3,8 @@
 # A draft runs single-row operations, in map fields too, `lwwregister.assign` and record operations (see records.pxi).
 # It checks the types of fields against the key's rows from the object cache, overlaid with the transaction's own rows.
 # It stops at any other operation, at a key that has a deadline or is too large for the cache, and at anything that
-# would raise an error. It may stop inside a record operation, whose completed assignments are safe to repeat.
+# would raise an error. `ExpiryRules.run` gives it single operations on keys with a deadline.
+# It may stop inside a record operation, whose completed assignments are safe to repeat.
 
 cdef enum:
     BY_ASSIGNMENT = 100  # special case for lwwregister.assign, which may write no row
@@ -35,15 +36,8 @@ cdef class Draft:
     # Entries of `keys` from `seen` up to this one are registers in top-level fields, or lie outside any map. They
     # cannot change the type of another such register's field, so flat records need no view of them.
     cdef Py_ssize_t flat_until
-    cdef str timed_name  # a key with a deadline that `run` may write to, since request_writes.pxi has checked it
-
-    def __init__(
-        self, bucket, hybrid, uint64_t actor, uint64_t first, dict rows not None, dict before not None,
-        list keys not None,
-    ):
-        """The arguments are the attributes of crdtsync.storage.txn.Txn."""
-        # A stand-in for a bucket has no fast path.
-        self.begin(bucket if isinstance(bucket, BucketState) else None, hybrid, actor, first, rows, before, keys)
+    cdef str timed_name  # a key with a deadline that `run` may write to, since expiry_rules.pxi sees to that
+    cdef dict timed  # by name, the keys to which the transaction has given a deadline; or None
 
     cdef void begin(
         self, BucketState bucket, hybrid, uint64_t actor, uint64_t first, dict rows, dict before, list keys
@@ -55,7 +49,7 @@ cdef class Draft:
     def scan(self, bytes prefix not None, bytes after not None, Py_ssize_t limit):
         """Scan a prefix within a small key like `Txn.scan`. Returns None if the slow path is needed."""
         cdef str name = name_of(prefix)
-        cdef bytes packed = None if name is None or self.bucket is None else self.view(name, prefix)
+        cdef bytes packed = None if name is None else self.view(name, prefix)
         cdef list found
         if packed is None:
             return None
@@ -73,7 +67,7 @@ cdef class Draft:
         """
         cdef _Page page
         cdef Py_ssize_t done
-        if self.bucket is None or self.keys or len(operations) < 2:
+        if self.keys or len(operations) < 2:
             return 0, None
         page = _Page(self)
         page.caches = len(operations) < PAGE_OPERATIONS
@@ -90,7 +84,7 @@ cdef class Draft:
 
         Returns None, and has changed nothing, unless all is certainly valid and belongs in a page.
         """
-        if self.bucket is None or self.keys:
+        if self.keys:
             return None
         cdef _Page page = _Page(self)
         cdef _EncodedPage encoded = _EncodedPage(page, backend)
@@ -109,7 +103,7 @@ cdef class Draft:
         cdef PlaceState place
         cdef bint done
         self.is_page = len(operations) >= PAGE_OPERATIONS
-        while first < len(operations) and self.bucket is not None:
+        while first < len(operations):
             if first % DICT_PROBES == 0 and len(operations) - first > FEW_OPERATIONS:
                 self.hint_registers(operations, first)
             verb, place, argument = <tuple?>operations[first]
@@ -119,7 +113,7 @@ cdef class Draft:
                     fast_path = BY_ASSIGNMENT
             if fast_path == SLOW_PATH or place is None:
                 break
-            if self.bucket.expiring and place.name in self.bucket.expiring and place.name is not self.timed_name:
+            if self.is_timed(place.name) and (place.name is not self.timed_name or fast_path == BY_FIELDS):
                 break
             try:
                 if fast_path == BY_FIELDS:
@@ -136,6 +130,9 @@ cdef class Draft:
                 break
             first += 1
         return first
+
+    cdef inline bint is_timed(self, str name) except -1:
+        return (self.bucket.expiring and name in self.bucket.expiring) or (self.timed and name in self.timed)
 
     cdef int hint_registers(self, list operations, Py_ssize_t first) except -1:
         """Prefetch the entries of the top-level registers among the next operations."""
@@ -220,14 +217,7 @@ cdef class Draft:
         cdef PyObject* found = PyDict_GetItemWithError(self.rows, rowkey)
         if found == NULL:
             found = PyDict_GetItemWithError(self.before, rowkey)
-        if found == NULL:
-            found = PyDict_GetItemWithError(self.bucket.active.rows_of(rowkey), rowkey)
-        if found != NULL:
-            return <object>found
-        if (self.bucket.frozen is None and not self.bucket.table_dirty) or self.bucket.objects.lacks(self.bucket, rowkey):
-            return None
-        found = below_in_memory(self.bucket, rowkey)
-        return (<object>self.bucket).below(rowkey) if found == NULL else <object>found
+        return self.bucket.row(rowkey, False) if found == NULL else <object>found
 
     cdef int put(self, bytes rowkey, bytes before, bytes image) except -1:
         PyDict_SetDefault(self.before, rowkey, before)
@@ -295,18 +285,6 @@ cdef inline bint holds_payload(const Image* row, const unsigned char* payload, P
     return compare_spans(row.latest.payload, row.latest.length, payload, size) == 0
 
 
-cdef PyObject* below_in_memory(BucketState bucket, bytes rowkey) except? NULL:
-    """Return a row's entry in the frozen memtable or the row cache, borrowed; or NULL."""
-    cdef PyObject* found = NULL
-    if bucket.frozen is not None:
-        found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows_of(rowkey), rowkey)
-    if found != NULL or not bucket.table_dirty:
-        return found
-    young, old = bucket.cache.generations
-    found = PyDict_GetItemWithError(<dict?>young, rowkey)
-    return PyDict_GetItemWithError(<dict?>old, rowkey) if found == NULL else found
-
-
 cdef int fits_field(bytes packed, bytes prefix, Rows* found) except -1:
     """Return whether no field on the path to the object `prefix` has a live row of another type.
 
@@ -334,7 +312,10 @@ cdef int fits_field(bytes packed, bytes prefix, Rows* found) except -1:
 
 
 cdef long long write_operations(Writer writer, str name, list operations, uint64_t* dot=NULL) except -2:
-    """Implement Writer.write_all. `dot`, if given, receives the actor and the seqs of the last and first event."""
+    """Like `Writer.write`, for an atomic list of operations. Returns -1 if they changed nothing.
+
+    `dot`, if given, receives the actor and the seqs of the last and first event.
+    """
     cdef BucketState bucket
     cdef Draft draft
     cdef uint64_t first, record
@@ -366,34 +347,17 @@ cdef long long write_operations(Writer writer, str name, list operations, uint64
         writer.lock.leave()
 
 
-cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled, bytes request=None) except? 0:
-    """Append the record that LocalWrites.commit would. Returns 0 if it is too large or does not fit in the segment.
-
-    `request` is the encoded entry of the write's request id, if it has one.
-    """
+cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) except? 0:
+    """Append the record that Commits.commit would. Returns 0 if it is too large or does not fit in the segment."""
     cdef Buffer out
-    cdef Py_ssize_t count = 2 * len(draft.rows), size = 64
+    cdef Py_ssize_t size = 0
     cdef bytes rowkey, image
     for rowkey, image in draft.rows.items():
         size += PyBytes_GET_SIZE(rowkey) + PyBytes_GET_SIZE(image) + 10
     open_buffer(&out)
     try:
-        reserve(&out, size if request is None else size + len(request))
-        if request is None:
-            put_byte(&out, 0x95)  # an array of five
-            put_number(&out, WRITE_FACT)
-        else:
-            put_byte(&out, 0x96)
-            put_number(&out, ANSWER_FACT)
-            put_bytes(&out, text_of(request), len(request))
-        put_number(&out, draft.bucket.number)
-        put_number(&out, draft.actor)
-        put_number(&out, draft.first + len(draft.keys) - 1)
-        if count < 16:
-            put_byte(&out, <unsigned char>(0x90 | count))
-        else:
-            put_byte(&out, 0xDC if count <= 0xFFFF else 0xDD)
-            put_bits(&out, count, 16 if count <= 0xFFFF else 32)
+        put_write_head(&out, draft.bucket, draft.actor, draft.first + len(draft.keys) - 1, len(draft.rows), None)
+        reserve(&out, size)
         for rowkey, image in draft.rows.items():
             put_binary(&out, rowkey)
             put_binary(&out, image)

@@ -7,7 +7,6 @@ cdef bytes DEADLINE_RESERVED = DEADLINE_HEAD + b"~" * 256 + b"\0"
 cdef object NO_DEADLINE = 0x7FFF_FFFF_FFFF_FFFF
 
 cdef enum:
-    CHUNK_ROW_BYTES = 16  # must match ROW_BYTES of rows.txn
     DEADLINE_HEAD_SIZE = 3
 
 

@@ -1,7 +1,7 @@
 # The fast path for reads.
 #
 # The decorators answer from the memtables, the row cache and the object cache without a Python frame. They call the
-# decorated function for everything else: remote handles, closed nodes, keys with a deadline, buckets with corrupt rows,
+# decorated function for everything else: remote handles, closed nodes, keys with a passed deadline, buckets with corrupt rows,
 # large objects, and fields that hold sets, mvregisters, extension types or several types.
 
 cdef enum:
@@ -89,35 +89,26 @@ def maps_read(Writer writer not None, str bucket not None, list keys not None):
     return found
 
 
-def cached_rows(Writer writer not None, str name not None, PlaceState place not None, Py_ssize_t limit):
-    """Return up to `limit` rows of a place in the bucket `name` through the object cache, or None.
+def cached_rows(Writer writer not None, str name not None, bytes prefix not None, bytes after not None, Py_ssize_t limit):
+    """Scan a prefix within a key of the bucket `name` like `Bucket.scan`, through the object cache; or return None.
 
     It declines a large key, one in which a deadline may hide something, and one that has a summary.
     """
     cdef BucketState bucket
     cdef bytes packed = None
-    if writer.forks != FORKS or not place.name:
+    cdef str key = name_of(prefix)
+    if writer.forks != FORKS or key is None:
         return None
     enter_to_read(writer)
     try:
-        bucket = readable(writer, name, "")
-        if bucket is not None and is_unexpired(bucket, writer.core, place.name):
+        bucket = readable(writer, name, key)
+        if bucket is not None:
             summarized = (<object>bucket).summaries.by_name
-            if not summarized or place.name.encode() not in summarized:
-                packed = bucket.objects.get(bucket, place.name, True)
+            if not summarized or prefix[: name_size(prefix) - 1] not in summarized:
+                packed = bucket.objects.get(bucket, key, True)
     finally:
         writer.lock.leave()
-    return None if packed is None else unpacked(packed, place.prefix, b"", limit)
-
-
-cdef bint is_unexpired(BucketState bucket, core, str key) except -1:
-    """Return True only if no deadline hides anything under a key."""
-    scopes = bucket.expiring.get(key)
-    if scopes is None:
-        return True
-    if type(scopes) is not _SoleDeadline or (<_SoleDeadline>scopes).scope in (<object>bucket).deadlines.listed:
-        return False
-    return (<_SoleDeadline>scopes).deadline.at > core.hybrid.now_us()
+    return None if packed is None else unpacked(packed, prefix, after, limit)
 
 
 def items_read(
@@ -210,7 +201,12 @@ cdef BucketState readable(Writer writer, str name, str key):
     if found == NULL:
         return None
     bucket = <BucketState?><object>found
-    return None if bucket.expiring and key in bucket.expiring else bucket
+    if not bucket.expiring or (scopes := bucket.expiring.get(key)) is None:
+        return bucket
+    writer.epoch += 1  # time alone can change this key's value, so no handle may keep it
+    if type(scopes) is not _SoleDeadline or (<_SoleDeadline>scopes).scope in (<object>bucket).deadlines.listed:
+        return None
+    return bucket if (<_SoleDeadline>scopes).deadline.at > writer.core.hybrid.now_us() else None
 
 
 cdef object read_value(Writer writer, str name, PlaceState place):

@@ -395,10 +395,6 @@ cdef class Writer:
         """Whether this process is a forked child of the one that made this writer."""
         return self.forks != FORKS
 
-    def write_all(self, str name, list operations not None):
-        """Like `write`, for an atomic list of operations (see drafts.pxi). Returns -1 if they changed nothing."""
-        return write_operations(self, name, operations)
-
     cdef BucketState writable(self, str name):
         """Return the bucket `name` if the fast path may write to it, else None. Needs the lock."""
         cdef PyObject* found
@@ -476,8 +472,7 @@ cdef class Writer:
         return 0
 
     cdef bytes find(self, BucketState bucket, bytes rowkey, bint keep):
-        """Return an encoded row, or None. `keep` adds it to the row cache, which is useless before a write."""
-        cdef bytes image
+        """Like `BucketState.row`, but quicker while one new row follows another."""
         cdef PyObject* found
         if self.loading:  # the filter probably answers, and the memtable's cache miss can overlap with the WAL's append
             hint_hash(<PyObject*>bucket.active.loose, hash(rowkey))
@@ -490,21 +485,7 @@ cdef class Writer:
         if bucket.objects.lacks(bucket, rowkey):
             self.loading = True
             return None
-        if bucket.frozen is not None:
-            found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows_of(rowkey), rowkey)
-            if found != NULL:
-                return <object>found
-        if not bucket.table_dirty:
-            return None
-        young, old = bucket.cache.generations
-        found = PyDict_GetItemWithError(<dict?>young, rowkey)
-        if found != NULL:
-            return <object>found
-        found = PyDict_GetItemWithError(<dict?>old, rowkey)
-        image = self.in_table(bucket, rowkey) if found == NULL else <object>found
-        if keep:
-            (<object>bucket.cache).put(rowkey, image)
-        return image
+        return bucket.stored_row(rowkey, keep)
 
     cdef bytes in_table(self, BucketState bucket, bytes rowkey):
         """Like Bucket.in_table, which handles long keys and corrupt rows."""

@@ -130,6 +130,18 @@ cdef _NameIndex names_of(LayerState layer):
     return layer.names
 
 
+def layer_keys(LayerState layer not None, bytes start not None, bytes stop):
+    """Return a memtable's row keys with start <= key < stop, in order; or None unless they are of one small key."""
+    cdef Py_ssize_t size = name_size(start)
+    cdef bytes head = start[:size], rowkey
+    cdef list keys = []
+    if stop is None or size == 1 or size > len(start) or compare_keys(stop, start[: size - 1] + b"\x01") > 0:
+        return None
+    if not collect_rows(layer, head, <uint32_t>bytes_hash(text_of(head), size), keys):
+        return None
+    return sorted([rowkey for rowkey in keys if compare_keys(start, rowkey) <= 0 and compare_keys(rowkey, stop) < 0])
+
+
 cdef bint collect_rows(LayerState layer, bytes head, uint32_t hashed, list found) except -1:
     """Append a memtable's row keys of the key whose name with its NUL is `head`. False: they are too many to cache."""
     cdef _NameIndex index = names_of(layer)

@@ -154,6 +154,14 @@ cdef list unpacked(bytes packed, bytes prefix, bytes after, Py_ssize_t limit):
     return found
 
 
+cdef bytes row_in(bytes packed, bytes rowkey):
+    """Return one encoded row of a packed key, or None."""
+    cdef Rows rows = rows_of(packed, rowkey)
+    if next_row(&rows) and name_size(rowkey) + rows.tail_size == PyBytes_GET_SIZE(rowkey):
+        return PyBytes_FromStringAndSize(<const char*>rows.image, rows.image_size)
+    return None
+
+
 cdef inline bytes joined(bytes head, const unsigned char* tail, Py_ssize_t size):
     cdef bytes both = PyBytes_FromStringAndSize(NULL, PyBytes_GET_SIZE(head) + size)
     memcpy(PyBytes_AS_STRING(both), text_of(head), PyBytes_GET_SIZE(head))
@@ -349,6 +357,12 @@ cdef class ObjectCache:
         (<_Cached>found).used = True
         (<_Cached>found).writes = 0
         return <_Cached>found
+
+    cdef bytes cached_key(self, BucketState bucket, bytes rowkey):
+        """Return the packed key that a row belongs to if it is cached, or else None. That is no use of it."""
+        cdef str name = name_of(rowkey) if self.size and not bucket.damaged else None
+        cdef _Cached entry = None if name is None else self.entries.get(name)
+        return None if entry is None else entry.packed
 
     cdef int hint_names(self, list names, Py_ssize_t first) except -1:
         """Prefetch the entries of the next keys that will be read."""

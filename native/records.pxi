@@ -1,6 +1,6 @@
 # The fast path for writing records.
 #
-# It turns a plain dict into operations, and passes them to `Writer.write_all` unless a batch is open. It leaves other
+# It turns a plain dict into operations, and passes them to `write_operations` unless a batch is open. It leaves other
 # mappings, empty dicts, dicts that replace a nested map, and invalid input to the slow path.
 #
 # On an embedded node, a *flat* record (one without nested maps) becomes a single *record operation* instead of an
@@ -40,6 +40,13 @@ cdef class FastRecords:
             return None
         read_limits(backend, &limits)
         return found if self.add_record(found, backend, &limits, place, <dict>record) else None
+
+    def assignment(self, backend, PlaceState place not None, field, value):
+        """Return the operation that stores a value in a field as one register, or None if the slow path is needed."""
+        cdef list found = []
+        cdef Limits limits
+        read_limits(backend, &limits)
+        return found[0] if self.add_field(found, backend, &limits, place, field, value) else None
 
     def record_operation(self, backend, key, record, bint nested):
         """Return the record operation for the map under `key`, or None if the slow path is needed.

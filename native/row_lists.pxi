@@ -25,6 +25,23 @@ def rows_elements(list rows not None, size_t skip, load=None):
     return found
 
 
+def rows_names(list rows not None, Py_ssize_t start):
+    """Return each live row's key up to its first NUL from offset `start` on, without consecutive repeats."""
+    cdef Py_ssize_t at, size
+    cdef bytes rowkey, last = None
+    cdef list found = []
+    for at in range(len(rows)):
+        rowkey = row_part(rows, at, 0)
+        size = start + strlen(PyBytes_AS_STRING(rowkey) + start) if 0 <= start <= len(rowkey) else len(rowkey)
+        if size == len(rowkey):
+            raise ValueError("a row key has no such name")
+        if last is not None and compare_spans(text_of(last), len(last), text_of(rowkey), size) == 0:
+            continue
+        if is_live(row_part(rows, at, 1)):
+            found.append(last := rowkey[:size])
+    return found
+
+
 def rows_payloads(list rows not None):
     """Return one MessagePack array that has, for each of these VALUES rows, the array of its payloads in any order."""
     cdef Py_ssize_t at

@@ -155,7 +155,7 @@ cdef class CacheState:
 
 
 cdef class BucketState:
-    """A bucket's memtables and version vectors; see crdtsync.storage.bucket.Bucket."""
+    """A bucket's memtables and version vectors, and the lookup of a row; see crdtsync.storage.bucket.Bucket."""
     cdef public uint64_t number
     cdef public int state
     cdef public LayerState active
@@ -165,10 +165,71 @@ cdef class BucketState:
     cdef public object outward
     cdef public object stamp_floor
     cdef public bint table_dirty
-    cdef public dict expiring  # by name, the keys that have a deadline; the fast paths decline them
+    cdef public dict expiring  # by name, the keys that have a deadline
     cdef public dict damaged
     cdef public CacheState cache
     cdef public ObjectCache objects
+    cdef public StoreLock lock
+    cdef public object summaries
+
+    def get(self, bytes rowkey not None):
+        """Return the encoded row, or None. Raises RowDamaged if the row is quarantined."""
+        self.lock.enter()
+        try:
+            return self.row(rowkey, True)
+        finally:
+            self.lock.leave()
+
+    def below(self, bytes rowkey not None):
+        """Like `get`, for a row that is not in the active memtable. The caller holds the lock."""
+        return None if self.objects.lacks(self, rowkey) else self.stored_row(rowkey, True)
+
+    cdef inline bytes row(self, bytes rowkey, bint keep):
+        """Like `get`, under the lock. `keep` adds the row to the row cache, which is useless before a write."""
+        cdef PyObject* found = PyDict_GetItemWithError(self.active.rows_of(rowkey), rowkey)
+        if found != NULL:
+            return <object>found
+        return None if self.objects.lacks(self, rowkey) else self.stored_row(rowkey, keep)
+
+    cdef bytes stored_row(self, bytes rowkey, bint keep):
+        """Look in the frozen memtable, the two caches and the row table."""
+        cdef bytes image
+        cdef PyObject* found
+        if self.frozen is not None:
+            found = PyDict_GetItemWithError((<LayerState?>self.frozen).rows_of(rowkey), rowkey)
+            if found != NULL:
+                return <object>found
+        if not self.table_dirty:
+            return None
+        young, old = self.cache.generations
+        found = PyDict_GetItemWithError(<dict?>young, rowkey)
+        if found != NULL:
+            return <object>found
+        found = PyDict_GetItemWithError(<dict?>old, rowkey)
+        if found == NULL and (packed := self.objects.cached_key(self, rowkey)) is not None:
+            return row_in(packed, rowkey)
+        image = self.lock.writer.in_table(self, rowkey) if found == NULL else <object>found
+        if keep:
+            (<object>self.cache).put(rowkey, image)
+        return image
+
+    cpdef install_events(self, actor, first, events, list keys, list images, list before, dict records=None):
+        """Install the rows changed by consecutive local events, starting at seq `first`.
+
+        `events` has the row key of each event. `before` has each row's previous encoding, or may have None for a row
+        that is in the active memtable. `records` has the packed records of new keys, whose rows are not in `keys`.
+        """
+        active = <object>self.active
+        is_indexed = keys_named(keys, self.summaries.by_name)
+        updated = (<object>self)._index(keys, images, before, is_local=True) if is_indexed else None
+        active.replaced += layer_put(self.active, keys, images, before, self.objects)
+        if records:
+            active.add_records(records, self.objects)
+        if updated:
+            self.summaries.attach(updated)
+        self.active.runs.append((actor, first, events))  # they enter the event log lazily
+        self.clock[actor] = self.unsynced[actor] = first + len(events) - 1
+        self.outward = None
 
 
 cdef class PlaceState:
@@ -189,6 +250,10 @@ cdef class PlaceState:
         self.levels = levels
         self._actor = -1
         self._cell = b""
+
+    def _inside(self, field, bytes code not None, Py_ssize_t depth_max, Py_ssize_t most):
+        """Like `Place.inside`, but return None unless the field is a valid name of type str."""
+        return place_inside(self, field, code, depth_max, most)
 
     cpdef bytes cell(self, uint32_t actor):
         """Return the row key of a counter's cell. The last result is cached, since the actor rarely changes.
@@ -263,7 +328,7 @@ cdef class HandleState:
 
     cdef bytes simple(self, value):
         """Return the canonical encoding of a scalar, or None if the value needs the full encoder."""
-        return None if self._hot is None else packed_value(value, self._hot.value_max)
+        return packed_value(value, self._backend.value_bytes_max if self._hot is None else self._hot.value_max)
 
     cdef int put(self, verb, PlaceState place, argument) except -1:
         if self._hot is None or not self._hot.direct(self.bucket, verb, place, argument):

@@ -19,6 +19,11 @@ def value_pack(value, Py_ssize_t most, unsigned char depth=0):
         close_buffer(&out)
 
 
+def values_pack(values, Py_ssize_t most, encode):
+    """Return the encoding of each value. `encode` gets all but the scalars that `value_pack` takes."""
+    return [packed_value(value, most) or encode(value) for value in values]
+
+
 cdef bytes packed_value(object value, Py_ssize_t most):
     cdef unsigned char[9] head
     cdef const char* data = NULL

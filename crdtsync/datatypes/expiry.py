@@ -18,12 +18,13 @@ removed rows again instead: see `storage/sync/renewed.py`.
 
 The removal of a register takes the timestamp right after that of the expired value, so writes to a key with a deadline
 leave that one free. A writer that has not heard of the deadline can still take it, and the actor id then decides.
+
+The steps that every operation on a key with a deadline takes are compiled, in native/expiry_rules.pxi.
 """
 
 from __future__ import annotations
 
 import re
-import zlib
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, NamedTuple, cast
@@ -35,21 +36,23 @@ from crdtsync.datatypes.map import REMOVE as REMOVE_FIELD
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import BatchTooLarge, Misuse, Overloaded
-from crdtsync.kernels import CELL, VALUES, row_dead, row_kind, row_latest, row_payloads, values_set
+from crdtsync.kernels import (
+    CELL,
+    VALUES,
+    ExpiryRules,
+    ExpiryTxn,
+    row_dead,
+    row_kind,
+    row_latest,
+    row_payloads,
+    values_set,
+)
+from crdtsync.kernels import scope_of as scope_of
+from crdtsync.kernels import scopes_around as scopes_around
 from crdtsync.rows import times, values
-from crdtsync.rows.hub_keys import entity_of
 from crdtsync.rows.keys import Place, object_prefix, parse
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import (
-    VALUE,
-    Txn,
-    Verb,
-    first_live,
-    put_value,
-    remove_below,
-    remove_if_live,
-    rows_below,
-)
+from crdtsync.rows.txn import VALUE, Txn, Verb, remove_below, remove_if_live, rows_below
 
 NAME = "deadline"
 CODE = b"E"
@@ -128,152 +131,59 @@ def put_restart(txn: Txn, restart: Restart) -> None:
     put_tombstone(txn, restart.rowkey)
 
 
-def deadline_of(image: bytes | None) -> Deadline | None:
-    """Decode a deadline row. Returns None if it is absent or a tombstone."""
-    return None if image is None else max(map(decode_deadline, row_payloads(image)), default=None)
-
-
-def _register_in(get: Get, scope: bytes) -> tuple[int, int]:
-    """Return the original timestamp and the value's checksum of the write in a scope's LWW register."""
-    image = get(scope + lwwregister.CODE)
-    stamp, _, _, payload, original = (0, 0, 0, None, 0) if image is None else row_latest(image)
-    return (0, -1) if payload is None else (original or stamp, zlib.crc32(payload))
-
-
 def restamped(image: bytes) -> int:
     """Return the `expiry` field for a register's write that gets a new timestamp: the one that its deadline names."""
     stamp, _, _, payload, original = row_latest(image)
     return 0 if payload is None else original or stamp
 
 
-def is_void(deadline: Deadline, get: Get, scope: bytes) -> bool:
-    """Return whether the scope is a hub's, or its register holds another write than the deadline was set for."""
-    if deadline.at != NEVER and entity_of(get, scope) is not None:
-        return True
-    stamp, checksum = _register_in(get, scope)
-    is_other_write = stamp != deadline.stamp and deadline.node.startswith(BOUND)
-    return checksum != -1 and (checksum != deadline.checksum or is_other_write)
+def _microseconds(payload: bytes) -> int:
+    return times.duration_us(values.load(payload))
 
 
-def time_of(get: Get, scope: bytes) -> int:
-    """Return when a scope expires by its own deadline, in microseconds since 1970, or NEVER."""
-    deadline = deadline_of(get(HEAD + scope))
-    return NEVER if deadline is None or is_void(deadline, get, scope) else deadline.at
+def _hubs_error(entity: bytes) -> Misuse:
+    return Misuse(
+        f"Keys that begin with '{entity.decode()}:' are the hub's records, and cannot expire: the hub would delete "
+        "them in every system.",
+        hint="Keep data that expires in another bucket, or under other keys. To remove a record, delete it.",
+    )
 
 
-def put_deadline(txn: Txn, scope: bytes, at: int) -> None:
-    """Make a scope that holds data expire `at`, in microseconds since 1970."""
-    stamp, checksum = _register_in(txn.get, scope)
-    put_value(txn, HEAD + scope, values.encode([stamp, at, BOUND + txn.node, checksum]))
-
-
-def persist(txn: Txn, scope: bytes) -> None:
-    """Take away a scope's deadline, if it has one, and those that other nodes are giving it meanwhile."""
-    if time_of(txn.get, scope) != NEVER:
-        put_deadline(txn, scope, NEVER)
-
-
-def scope_of(place: Place) -> bytes:
-    """Return the prefix of the key or field that holds `place`."""
-    return place.prefix[:-1] if place.code else place.prefix
-
-
-def scopes_around(rowkey: bytes) -> list[bytes]:
-    """Return the prefixes of the key and fields that enclose a (partial) row key, outermost first."""
-    ends = [rowkey.index(0) + 1]
-    while rowkey[ends[-1] : ends[-1] + 1] == b"m" and (end := rowkey.find(0, ends[-1] + 1)) >= 0:
-        ends.append(end + 1)
-    return [rowkey[:end] for end in ends]
-
-
-def expire(txn: Txn, place: Place, payload: bytes) -> bool:
-    """Set the time to live of a key or field in seconds, or clear it with None. Returns whether the scope exists.
-
-    Raises Misuse for a key that is a hub's record, or may become one: a deadline covers all that a key will hold.
-    """
-    seconds, scope = values.load(payload), scope_of(place)
-    at = None if seconds is None else txn.now_us() + times.duration_us(seconds)
-    if at is not None and (entity := entity_of(txn.get, scope)) is not None:
-        raise Misuse(
-            f"Keys that begin with '{entity.decode()}:' are the hub's records, and cannot expire: the hub would delete "
-            "them in every system.",
-            hint="Keep data that expires in another bucket, or under other keys. To remove a record, delete it.",
-        )
-    if not is_visible(txn, scope):
-        return False
-    if at is None:
-        persist(txn, scope)
-    else:
-        put_deadline(txn, scope, at)
-    return True
-
-
-def is_visible(txn: Txn, scope: bytes) -> bool:
-    """Return whether a scope, or one object in it, has a live row that has not expired."""
-    now, after = txn.now_us(), b""
-    while (rowkey := first_live(txn, scope, after)) is not None:
-        expired = next((each for each in scopes_around(rowkey) if time_of(txn.get, each) <= now), None)
-        if expired is None:
-            return True
-        after = expired + b"\xff"
-    return False
-
-
-def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
-    """Run an operation on a key that has deadlines. Call `settle` first."""
-    scope = scope_of(place)
-    if verb.bulk and not verb.writes and not verb.returns:  # it deletes, clears or replaces
-        _note_clearing(txn, scopes_around(place.prefix))
-    if verb.replaces and place.code == lwwregister.CODE:
-        remove_if_live(txn, HEAD + scope)
-    elif verb.replaces:
-        persist(txn, scope)
+def _before_removal(txn: Txn, verb: Verb, place: Place) -> None:
+    """Keep a renewal from bringing rows back into a place, if a scope around it may have just begun again."""
+    scopes = scopes_around(place.prefix)
+    for scope in scopes:
+        if (deadline := deadline_of(txn.get(HEAD + scope))) and deadline.at == NEVER:
+            put_restart(txn, clearing(scopes[-1]))
+            break
     if verb is DELETE:
         _end_deadlines(txn, place.prefix)
-    result = verb.run(cast(Txn, _ExpiryTxn(txn, writing=True)), place, argument)
-    deadline = deadline_of(txn.get(HEAD + scope)) if place.code == lwwregister.CODE else None
-    if deadline is not None and is_void(deadline, txn.get, scope):  # carry the deadline over to the new write
-        put_deadline(txn, scope, deadline.at)
-    return result
 
 
-def _note_clearing(txn: Txn, scopes: list[bytes]) -> None:
-    """Keep a renewal from bringing rows back into the innermost scope, if one of them may have just begun again."""
-    if any((deadline := deadline_of(txn.get(HEAD + scope))) and deadline.at == NEVER for scope in scopes):
-        put_restart(txn, clearing(scopes[-1]))
+def _end_scope(txn: Txn, place: Place, scope: bytes) -> None:
+    """Remove an expired or empty scope that encloses a place, with its deadlines. Raises Overloaded."""
+    if (first_removal := _remove_inline(txn, scope)) is None:
+        txn.remove_later(scope)
+        raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
+    _end_deadlines(txn, scope, first_removal)
 
 
-def settle(txn: Txn, place: Place, verb: Verb | None = None, will_write: bool = False) -> None:
-    """Prepare a write: remove expired scopes that enclose `place`, and deadlines that no longer apply.
-
-    A removal or a new deadline is no such write: it must not destroy a key that another node has renewed. A caller
-    that has no `verb` says with `will_write` that it adds data next. Raises Overloaded for an expired key that is too
-    large to remove inline, which is then removed in the background.
-    """
-    for scope in () if verb is EXPIRE or verb in REMOVALS else scopes_around(place.prefix):
-        deadline = deadline_of(txn.get(HEAD + scope))
-        if deadline is None:
-            continue
-        if is_void(deadline, txn.get, scope):
-            remove_if_live(txn, HEAD + scope)
-        elif deadline.at <= txn.now_us() or first_live(txn, scope) is None:
-            if (first_removal := _remove_inline(txn, scope)) is None:
-                txn.remove_later(scope)
-                raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
-            _end_deadlines(txn, scope, first_removal)
-            if deadline.at <= txn.now_us() and (will_write or (verb and place.prefix != scope + lwwregister.CODE)):
-                # An old deadline that is still on its way must not hide the new write. A register makes it void.
-                put_deadline(txn, scope, NEVER)
+RULES = ExpiryRules(
+    decode_deadline, _microseconds, _hubs_error, _end_scope, _before_removal,
+    frozenset(("expire", "require", "map.require_plain", *(verb.name for verb in REMOVALS))),
+)  # fmt: skip
+deadline_of, is_void, time_of, is_visible = RULES.deadline_of, RULES.is_void, RULES.time_of, RULES.is_visible
+put_deadline, persist, expire = RULES.put_deadline, RULES.persist, RULES.expire
+settle, run = RULES.settle, RULES.run
 
 
 def _end_deadlines(txn: Txn, prefix: bytes, first_removal: int = 0) -> None:
     """Remove the deadlines under a prefix whose data goes too. Rows that expire elsewhere must not return."""
     now, restarts = txn.now_us(), set()
-    for rowkey, image in rows_below(txn, HEAD + prefix):
-        if (deadline := deadline_of(image)) is None:
+    for scope in txn.timed_scopes(prefix):
+        if (deadline := deadline_of(txn.get(HEAD + scope))) is None:
             continue
-        remove_if_live(txn, rowkey)
-        scope = rowkey[len(HEAD) :]
+        remove_if_live(txn, HEAD + scope)
         if deadline.at <= now:  # one restart serves for all the fields of a scope
             restarts.add(Restart(prefix if prefix.endswith(b"\0") else scope, first_removal, now))
         elif deadline.at != NEVER and deadline.checksum == -1:  # an unseen write of a register has its own deadline
@@ -297,7 +207,7 @@ def _remove_inline(txn: Txn, scope: bytes) -> int | None:
     live = list(islice((row for row in rows_below(txn, scope) if not row_dead(row[1])), SETTLED_MAX + 1))
     if len(live) > SETTLED_MAX:
         return None
-    removal = _ExpiryTxn(txn, writing=False)
+    removal = ExpiryTxn(txn, writing=False)
     try:
         remove_below(cast(Txn, removal), scope)
     except BatchTooLarge:
@@ -315,35 +225,10 @@ def reap(txn: Txn, scope: bytes, cursor: bytes | None = None) -> bytes | None:
     if deadline is None or deadline.due > txn.now_us():
         return None
     is_expired = deadline.at != NEVER and not is_void(deadline, txn.get, scope)
-    cursor = remove_some(cast(Txn, _ExpiryTxn(txn, writing=False)), scope, cursor) if is_expired else None
+    cursor = remove_some(cast(Txn, ExpiryTxn(txn, writing=False)), scope, cursor) if is_expired else None
     if cursor is None:
         remove_if_live(txn, HEAD + scope)
     return cursor
-
-
-class _ExpiryTxn:
-    """A transaction wrapper that timestamps registers so that expiry never beats a concurrent write.
-
-    Suppose a session is renewed on one side of a partition and expires on the other. With the local time as its
-    timestamp, the removal would be the last write. So a removal gets the timestamp right after that of the expired
-    value, and writes to a key with a deadline skip that timestamp.
-    """
-
-    def __init__(self, txn: Txn, writing: bool) -> None:
-        self._txn, self._writing = txn, writing
-        self.first_seq = 0
-
-    def next_event(self) -> tuple[int, int]:
-        actor, seq = self._txn.next_event()
-        self.first_seq = self.first_seq or seq
-        return actor, seq
-
-    def stamp(self, after: int) -> int:
-        later = self._txn.stamp(after + self._writing)  # raises if timestamps are exhausted
-        return later if self._writing else after + 1
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._txn, name)
 
 
 def value(rows: Sequence[Row], skip: int) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from typing import Any
 
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import BY_ELEMENT, presence_add, rows_elements
+from crdtsync.kernels import BY_ELEMENT, elements_add, rows_elements
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -23,15 +23,7 @@ CODE = b"s"
 
 def add(txn: Txn, place: Place, element: bytes) -> None:
     """Add an element. Creates an event even if it is present, so that the add survives a concurrent deletion."""
-    rowkey = place.element(element)
-    actor, seq = txn.next_event()
-    txn.put(rowkey, presence_add(txn.get(rowkey), actor, seq))
-
-
-def update(txn: Txn, place: Place, elements: Sequence[bytes]) -> None:
-    """Add all elements atomically."""
-    for element in elements:
-        add(txn, place, element)
+    elements_add(txn, place, (element,))
 
 
 def members(rows: Sequence[Row], skip: int) -> list[bytes]:
@@ -84,6 +76,6 @@ def _set_of(present: list[Any]) -> set[Any]:
 
 VERBS = (
     ADD := Verb("gset.add", add, ELEMENT, fast_path=BY_ELEMENT),
-    UPDATE := Verb("gset.update", update, ELEMENTS, bulk=True),
+    UPDATE := Verb("gset.update", elements_add, ELEMENTS, bulk=True),
 )
 TYPE = TypeInfo(NAME, CODE, VERBS, value, plain)

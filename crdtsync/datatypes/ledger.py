@@ -24,13 +24,13 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
-from itertools import chain, islice
+from itertools import islice
 from operator import itemgetter
 from typing import Any, NamedTuple
 
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import VALUES, rows_remove, values_set
+from crdtsync.kernels import VALUES, movements_between, rows_remove, values_set
 from crdtsync.rows import times, values
 from crdtsync.rows.amounts import STEP_MAX
 from crdtsync.rows.keys import Place, check_name
@@ -96,8 +96,13 @@ def _with_movements(rows: list[Row]) -> Iterator[tuple[Row, Sequence[int]]]:
     return filter(itemgetter(1), zip(rows, _movements(rows), strict=True))
 
 
-def _all_movements(txn: Txn, place: Place) -> Iterator[tuple[Row, Sequence[int]]]:
-    return chain.from_iterable(map(_with_movements, slices_below(txn, place.prefix + MOVEMENT_TAIL)))
+def _between(rows: list[Row], after: int, until: int | None = None) -> tuple[list[Row], int, int, int | None]:
+    """Return the movements with `after` < time <= `until` and their sum, and the number and latest time of all."""
+    return movements_between(rows, after, until, _movement_of)
+
+
+def _movements_between(txn: Txn, place: Place, after: int, until: int | None = None) -> list[Row]:
+    return [row for rows in slices_below(txn, place.prefix + MOVEMENT_TAIL) for row in _between(rows, after, until)[0]]
 
 
 def _winner(versions: list[Any]) -> Movement:
@@ -188,7 +193,7 @@ def _count(txn: Txn, place: Place, level: Any, at: Any) -> None:
 
 def _backdate(txn: Txn, place: Place, beyond: int, to: int) -> None:
     """Give another time to the movements that are dated `beyond` a time."""
-    for (rowkey, _), (revision, _, amount) in [each for each in _all_movements(txn, place) if each[1][1] > beyond]:
+    for (rowkey, _), (revision, _, amount) in _with_movements(_movements_between(txn, place, beyond)):
         put_value(txn, rowkey, values.encode([revision + 1, to, amount]))
 
 
@@ -211,22 +216,20 @@ def fold(txn: Txn, place: Place, arguments: list[bytes], is_stable: RowTest | No
     if cursor is None and counted.at < until:
         counted = _put_folded_count(txn, place, counted, until, is_stable)
     rows = txn.scan(head, b"" if cursor is None else head + check_id(cursor), SLICE)
-    until = min(until, counted.at)
-    rows_remove(txn, [row for row, (_, at, _) in _with_movements(rows) if at <= until])
+    rows_remove(txn, _between(rows, NEVER, min(until, counted.at))[0])
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
 
 
 def _put_folded_count(txn: Txn, place: Place, counted: Count, until: int, is_stable: RowTest | None) -> Count:
     """Add the movements up to a time to the count, as far as no replica can still have one. Return the new count."""
-    now, since, older = txn.now_us(), counted.at, []
-    settled = until if is_stable is None else NEVER  # what a replica has yet to send happened after this
-    for (_, image), (_, at, amount) in _all_movements(txn, place):
-        if since < at <= until:
-            older.append((at, amount))
-        if is_stable and settled < until and settled < at <= now and is_stable(image):
-            settled = min(at, until)
-    if amounts := [amount for at, amount in older if at <= settled]:
-        counted = Count(settled, check_amount(counted.level + sum(amounts), "level"))
+    now, movements = txn.now_us(), _movements_between(txn, place, NEVER)
+    if is_stable is not None:  # what a replica has yet to send happened after the latest movement that all have
+        stable = [row for row in _between(movements, NEVER, now)[0] if is_stable(row[1])]
+        latest = _between(stable, NEVER)[3]
+        until = NEVER if latest is None else min(latest, until)
+    older, amount, _, _ = _between(movements, counted.at, until)
+    if older:
+        counted = Count(until, check_amount(counted.level + amount, "level"))
         put_value(txn, place.prefix + COUNT_TAIL, values.encode(list(counted)))
     return counted
 
@@ -281,14 +284,10 @@ class Total:
         return True
 
     def _add(self, sign: int, rows: list[Row]) -> None:
-        since, latest, moved, live = self.count.at, self._latest, 0, 0
-        for _, at, amount in filter(None, _movements(rows)):
-            live += 1
-            if at > latest:
-                latest = at
-            if at > since:
-                moved += amount
-        self._latest, self._live, self.moved = latest, self._live + sign * live, self.moved + sign * moved
+        _, moved, live, latest = _between(rows, self.count.at)
+        self._live, self.moved = self._live + sign * live, self.moved + sign * moved
+        if latest is not None:
+            self._latest = max(self._latest, latest)
 
     def read(self, view: str) -> Any:
         """Return the level, or for the view "counted_at" the time of the count."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from crdtsync.datatypes.gset import add, members, plain, update, value
+from crdtsync.datatypes.gset import add, members, plain, value
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.kernels import BY_ELEMENT, presence_remove, row_dead
+from crdtsync.kernels import BY_ELEMENT, elements_add, presence_remove, remove_place, row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
-from crdtsync.rows.txn import ELEMENT, ELEMENTS, Txn, Verb, remove_below
+from crdtsync.rows.txn import ELEMENT, ELEMENTS, Txn, Verb
 
 NAME = "orset"
 CODE = b"o"
@@ -34,21 +34,16 @@ def _remove_element(txn: Txn, place: Place, element: bytes) -> bool:
     return True
 
 
-def clear(txn: Txn, place: Place, nothing: None) -> None:
-    """Remove every locally visible element."""
-    remove_below(txn, place.prefix)
-
-
 VERBS = (
     ADD := Verb("orset.add", add, ELEMENT, fast_path=BY_ELEMENT),
-    UPDATE := Verb("orset.update", update, ELEMENTS, bulk=True),
+    UPDATE := Verb("orset.update", elements_add, ELEMENTS, bulk=True),
     DISCARD := Verb("orset.discard", discard, ELEMENT, writes=False),
     REMOVE := Verb("orset.remove", remove, ELEMENT, writes=False),
-    CLEAR := Verb("orset.clear", clear, writes=False, bulk=True),
+    CLEAR := Verb("orset.clear", remove_place, writes=False, bulk=True),
 )
 TYPE = TypeInfo(NAME, CODE, VERBS, value, plain)
 
 __all__ = [
-    "ADD", "CLEAR", "CODE", "DISCARD", "NAME", "REMOVE", "TYPE", "UPDATE", "VERBS", "clear", "discard", "members",
+    "ADD", "CLEAR", "CODE", "DISCARD", "NAME", "REMOVE", "TYPE", "UPDATE", "VERBS", "discard", "members",
     "plain", "value",
 ]  # fmt: skip

@@ -20,11 +20,11 @@ from typing import Any
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue, ValueTooLarge
-from crdtsync.kernels import VALUES, row_payloads
+from crdtsync.kernels import VALUES, remove_place, row_payloads
 from crdtsync.rows import times, values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, arguments_of, put_value, remove_below
+from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, arguments_of, put_value
 
 TAIL = bytes([VALUES])
 PAIR = b"\x92"  # MessagePack: a list of two
@@ -62,7 +62,7 @@ class Ranked:
         self._least, self._paired = least, paired
         run = self._set_alone if not paired else self._set_first if least else self._set_ranked
         self.set = Verb(f"{name}.set", run, ARGUMENTS if paired else VALUE)
-        self.clear = Verb(f"{name}.clear", lambda txn, place, _: remove_below(txn, place.prefix), writes=False)
+        self.clear = Verb(f"{name}.clear", remove_place, writes=False)
         load = Verb(f"{name}.load", self._load, VALUE)
         views = {"rank": self._rank, "dump": self._dump}
         self.set_with_ttl = Verb(f"{name}.set_with_ttl", self._set_with_ttl, ARGUMENTS)

@@ -17,10 +17,10 @@ from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.map import NAME as MAP_NAME
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import FieldTypeError, InvalidValue
-from crdtsync.kernels import row_dead, row_latest
+from crdtsync.kernels import LATEST, row_latest, rows_live, rows_names
 from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place, after_object
-from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, first_live, remove_below, rows_below
+from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, first_live, remove_below, rows_below, slices_below
 
 EMPTY = values.encode({})
 
@@ -34,6 +34,8 @@ class Records:
         self.assign = Verb("lwwregister.assign", self._assign, VALUE, writes=False)
         self.ensure = Verb("map.ensure", self._ensure, writes=False)
         self.retain = Verb("map.retain", _retain, ARGUMENTS, writes=False, bulk=True)
+        self.require_plain = Verb("map.require_plain", _require_plain, writes=False)
+        self.map_verbs = self.ensure, self.retain, self.require_plain
 
     def _assign(self, txn: Txn, place: Place, payload: bytes) -> None:
         """Store a value in a field as a register, and turn the enclosing fields into maps."""
@@ -96,10 +98,17 @@ def _retain(txn: Txn, place: Place, arguments: list[bytes]) -> None:
     if not all(type(name) is str for name in names):
         raise InvalidValue("The arguments of map.retain are field names.", hint="")
     kept, skip = {name.encode() for name in names}, len(place.prefix)
-    live = (rowkey for rowkey, image in rows_below(txn, place.prefix) if not row_dead(image))
-    for field in dict.fromkeys(rowkey[skip : rowkey.index(0, skip)] for rowkey in live):
+    for field in [name[skip:] for rows in slices_below(txn, place.prefix) for name in rows_names(rows, skip)]:
         if field not in kept:
             remove_below(txn, place.field(field))
+
+
+def _require_plain(txn: Txn, place: Place, nothing: None) -> None:
+    """Raise KeyError unless a map holds only registers and maps, at every depth."""
+    for rows in slices_below(txn, place.prefix):
+        for _, image in rows_live(rows):
+            if image[0] != LATEST:
+                raise KeyError(place.name)
 
 
 def single(objects: dict[str, Any], default: Any = None) -> Any:

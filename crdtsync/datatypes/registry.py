@@ -66,7 +66,7 @@ _ALL = (
     gcounter.TYPE,
     gset.TYPE,
     lwwregister.TYPE._replace(verbs=(*lwwregister.VERBS, RECORDS.assign)),
-    TypeInfo(map.NAME, map.CODE, (*map.VERBS, RECORDS.ensure, RECORDS.retain), map_value, map_value),
+    TypeInfo(map.NAME, map.CODE, (*map.VERBS, *RECORDS.map_verbs), map_value, map_value),
     mvregister.TYPE,
     orset.TYPE,
     pncounter.TYPE,

@@ -29,10 +29,10 @@ from crdtsync.errors import BatchMisuse, BatchTooLarge, CrdtsyncError
 from crdtsync.handles.backoff import retry_refused
 from crdtsync.handles.base import Operation
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import BatchState, fast_enter, fast_exit
+from crdtsync.kernels import BatchState, fast_enter, fast_exit, operations_size
 from crdtsync.rows import request_ids
 from crdtsync.rows.keys import REQUEST_MAX, Place, check_name
-from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
+from crdtsync.rows.txn import Verb
 
 ASSIGN = RECORDS.assign
 DEFAULT_BUCKET = "default"
@@ -118,49 +118,27 @@ class Batch(BatchState):
             )
 
     def add(self, bucket: str, verb: Verb, place: Place, argument: Any) -> None:
-        """Record one operation.
+        """Record one operation. Raises as `add_all`."""
+        self.add_all(bucket, [(verb, place, argument)])
+
+    def add_all(self, bucket: str, operations: list[Operation]) -> None:
+        """Record operations.
 
         Raises BatchMisuse, ValueTooLarge if an element does not fit in its row key, and BatchTooLarge if the batch is
         full. After an error the batch is unchanged and still usable.
         """
-        kind, size = type(argument), self.bytes
-        if kind is bytes:
-            size += len(argument) + OPERATION_BYTES
-            if verb.takes == ELEMENT:
-                place.element(argument)
-        elif kind is list:
-            size += sum(map(len, argument)) + OPERATION_BYTES * len(argument)
-            for element in argument if verb.takes == ELEMENTS else ():
-                place.element(element)
-        else:
-            size += OPERATION_BYTES
-        if size > self.bytes_max:
-            count = len(FAST.expanded(self.operations))
-            raise BatchTooLarge.fitting(f"A batch of over {count:,} operations takes {size:,} bytes.", count)
-        if bucket != self.bucket:
-            self.bind(bucket)
-        self.bytes = size
-        if verb.durable:
-            self.sync = True
-        self.operations.append((verb, place, argument))
-
-    def add_all(self, bucket: str, operations: list[Operation]) -> None:
-        """Record several operations, all or none. Raises the same errors as `add`."""
-        self.bind(None if self.bucket is None else bucket)
-        payloads = [argument for verb, _, argument in operations if verb is ASSIGN]
-        size = self.bytes + sum(map(len, payloads)) + OPERATION_BYTES * len(payloads)
-        if payloads and len(payloads) == len(operations) and size <= self.bytes_max:  # fast path: only record fields
-            self.bucket, self.bytes = bucket, size
-            self.operations += operations
-            return
-        before = len(self.operations), self.bytes, self.bucket
-        try:
+        size, is_durable = operations_size(operations)
+        if self.bytes + size > self.bytes_max:
+            count, size = len(FAST.expanded(self.operations)), self.bytes
             for operation in operations:
-                self.add(bucket, *operation)
-        except BaseException:
-            count, self.bytes, self.bucket = before
-            del self.operations[count:]
-            raise
+                if (size := size + operations_size([operation])[0]) > self.bytes_max:
+                    raise BatchTooLarge.fitting(f"A batch of over {count:,} operations takes {size:,} bytes.", count)
+                count += 1
+        if bucket != self.bucket and (operations or self.bucket is not None):
+            self.bind(bucket)
+        self.bytes += size
+        self.sync = self.sync or is_durable
+        self.operations += operations
 
     def at_end(self, call: Callable[[], Any]) -> None:
         """Call something once the batch has been applied or has failed. An asyncio client awaits the result.
@@ -312,4 +290,5 @@ def is_batched(writer: BatchWriter, verb: Verb) -> bool:
 
 def check_request_id(id: str) -> None:
     """Raise InvalidKey for an invalid request id."""
-    check_name(id, "A request id", REQUEST_MAX)
+    if type(id) is not str or not request_ids.generated(id):
+        check_name(id, "A request id", REQUEST_MAX)

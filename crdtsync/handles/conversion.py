@@ -137,8 +137,8 @@ def _dump_fields(value: Mapping[Any, Any], source: Any, hint: Any, path: Path) -
         if name in fields:
             raise InvalidValue(f"Two keys of the dict at {shown(path)} are both stored as {name!r:.64}.", hint="")
         attribute, inner = (key, entry) if hints is None else hints.get(name, (key, None))
-        fields[name] = _dump(item, parts.get(attribute, item), inner, (*path, name))
-        if code := declared_code(inner):
+        fields[name] = item if type(item) in SCALARS else _dump(item, parts.get(attribute, item), inner, (*path, name))
+        if type(inner) is not type and (code := declared_code(inner)):
             declared[name] = code
     return fields
 
@@ -254,7 +254,7 @@ def _reason(error: Exception) -> str:
 def copied(value: Any) -> Any:
     """Return a copy of a storable value that shares no mutable container with it."""
     if isinstance(value, dict):
-        return {name: copied(item) for name, item in value.items()}
+        return {name: item if type(item) in SCALARS else copied(item) for name, item in value.items()}
     if isinstance(value, list | tuple):
         return type(value)(map(copied, value))
     return set(value) if type(value) is set else value
@@ -302,7 +302,8 @@ def differences(written: Any, read: Any, path: Path = ()) -> Iterator[Difference
         yield Difference(path, written, read)
     else:
         for step, part in one.items():
-            yield from differences(part, other[step], (*path, step))
+            if type(part) not in SCALARS or part != other[step]:
+                yield from differences(part, other[step], (*path, step))
 
 
 def _sort_of(container: Any) -> type:

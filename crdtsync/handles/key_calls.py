@@ -101,8 +101,7 @@ class KeyCalls:
             keys = bucket.keys(prefix)
             while operations := removal.operations(list(islice(keys, KEYS_AT_ONCE))):
                 try:
-                    with bucket.batch():
-                        bucket.write_all(operations)
+                    bucket.write_all(operations)
                 except BatchTooLarge:
                     for operation in operations:  # a single deletion is split further if necessary
                         bucket.write(*operation)

@@ -16,7 +16,7 @@ def same(one: Any, other: Any) -> bool:
         return type(one) is type(other) and bool(one == other)
     if isinstance(one, dict) and isinstance(other, dict):
         alike = one.keys() == other.keys() and not _changes_class(one, other)
-        return alike and all(same(value, other[name]) for name, value in one.items())
+        return alike and all(same(value, other[name]) for name, value in one.items() if value is not other[name])
     if type(one) is not type(other):
         return False
     if isinstance(one, list | tuple):
@@ -62,11 +62,11 @@ def _merged_fields(stored: dict[str, Any], before: dict[str, Any], after: dict[s
     others = aliases(result.source.__class__)
     for name in before | after:
         at = next((alias for alias in others[name] if alias in stored), name) if name in others else name
-        value = merged(stored.get(at, ABSENT), before.get(name, ABSENT), after.get(name, ABSENT), whole=whole)
-        if value is ABSENT:
-            result.pop(at, None)
-        else:
-            result[at] = value
+        if (old := before.get(name, ABSENT)) is not (new := after.get(name, ABSENT)):
+            if (value := merged(stored.get(at, ABSENT), old, new, whole=whole)) is ABSENT:
+                result.pop(at, None)
+            else:
+                result[at] = value
         if isinstance(after, Fields) and name in after.declared:
             declared[at] = after.declared[name]
     return result

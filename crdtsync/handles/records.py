@@ -94,6 +94,8 @@ def _field(backend: Backend, place: Place, name: Any, value: Any, replace: bool)
 
 def assignment(backend: Backend, place: Place, name: Any, value: Any) -> Operation:
     """Return the operation that stores a value in a field as one register."""
+    if (operation := FAST.assignment(backend, place, name, value)) is not None:
+        return operation
     register = place_inside(backend, place, name, lwwregister.CODE)
     payload = values.encode(value, backend.depth_max, backend.value_bytes_max, path=register.fields)
     return RECORDS.assign, register, payload

@@ -19,15 +19,15 @@ from crdtsync.rows.keys import MAP, Place
 if TYPE_CHECKING:
     from crdtsync.handles.base import Backend, Operation
 
-TRUE = values.encode(True)
+TRUE, FALSE = values.encode(True), values.encode(False)
 Held = dict[str, Any]  # what a field holds now, as {type name: value}
 
 
 def changed_slots(backend: Backend, place: Place, old: Any, new: dict[str, Any]) -> Iterator[Place]:
     """Yield the untyped places of the fields that differ, at every depth. Raises InvalidKey."""
+    fields = _fields(old)
     for name, value in new.items():
-        previous = _field(old, name)
-        if not same(previous, value):
+        if (previous := fields.get(name, ABSENT)) is not value and not same(previous, value):
             inner = place_inside(backend, place, name, MAP)
             yield slot_of(inner)
             if isinstance(value, dict):
@@ -39,8 +39,8 @@ def slot_of(place: Place) -> Place:
     return Place(place.name, place.fields, b"", place.prefix[:-1], ())
 
 
-def _field(fields: Any, name: str) -> Any:
-    return fields.get(name, ABSENT) if isinstance(fields, dict) else ABSENT
+def _fields(value: Any) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}
 
 
 class SavePlan:
@@ -50,9 +50,14 @@ class SavePlan:
     field and removes all others, whatever they are by then.
     """
 
-    def __init__(self, backend: Backend, held: dict[tuple[str, ...], Held], *, replaces: bool) -> None:
-        """`held` has the present content of each of the `changed_slots`, by its path."""
-        self._backend, self._held, self._replaces = backend, held, replaces
+    def __init__(self, backend: Backend, held: dict[tuple[str, ...], Held] | None, *, replaces: bool) -> None:
+        """`held` has the present content of each of the `changed_slots`, by its path.
+
+        With None, the plan is that for empty slots. It is also right for a map that `map.require_plain` accepts.
+        """
+        self._backend, self._held, self._replaces = backend, held or {}, replaces
+        self._is_blind = held is None
+        self._absent: list[Place] = []  # the objects that the operations are wrong with
         self._writes: list[Operation] = []
         self._removals: list[Operation] = []
         self.vanished: list[Place] = []  # the CRDTs that end up empty, and so leave the record
@@ -64,15 +69,17 @@ class SavePlan:
     @property
     def operations(self) -> list[Operation]:
         """The operations. Removals come last, because a key that becomes empty on the way loses its deadline."""
-        return [*((REQUIRE, each, TRUE) for each in self.needed), *self._writes, *self._removals]
+        required = [(REQUIRE, each, TRUE) for each in self.needed] + [(REQUIRE, each, FALSE) for each in self._absent]
+        return [*required, *self._writes, *self._removals]
 
     def change_map(self, place: Place, old: Any, new: dict[str, Any]) -> dict[str, Any]:
         """Plan the change of a map, and return the value that it will have. Raises the errors of `Map.edit`."""
         kept, removals = {}, len(self._removals) + len(self.vanished)
-        declared = new.declared if isinstance(new, Fields) else {}
+        declared, fields = new.declared if isinstance(new, Fields) else {}, _fields(old)
         for name, value in new.items():
-            previous = _field(old, name)
-            if same(previous, value) or (value := self._change(place, name, previous, value, declared)) is not ABSENT:
+            previous = fields.get(name, ABSENT)
+            is_same = previous is value or (previous is not ABSENT and same(previous, value))
+            if is_same or (value := self._change(place, name, previous, value, declared)) is not ABSENT:
                 kept[name] = value
         if self._replaces:
             names = list(map(values.pack_text, new))
@@ -86,7 +93,8 @@ class SavePlan:
     def _change(self, place: Place, name: str, old: Any, new: Any, declared: Any) -> Any:
         """Plan the change of one field, and return its value, or ABSENT."""
         held = self._held.get((*place.fields, name), {})
-        types = [each for each in held if each != lwwregister.NAME or held[each] != {}]  # `{}` gives way to any map
+        # `{}` gives way to any map.
+        types = [each for each in held if each != lwwregister.NAME or held[each] != {}] if held else []
         if len(types) > 1:  # concurrent writes have left several types, and the new value settles that
             self._writes.append((map_type.REMOVE, place, name.encode()))
             self._forget(place, name)
@@ -98,6 +106,8 @@ class SavePlan:
             self.has_differences = True
             self.needed += [inner] if types and self._replaces else []
             return self._change_crdt(inner, present if self._replaces else old, new, exists=bool(types))
+        if self._is_blind and isinstance(new, dict) and new:  # it would stay what it is, a map or one value
+            self._absent.append(place_inside(self._backend, place, name, lwwregister.CODE if code == MAP else MAP))
         is_one_value = code == lwwregister.CODE and (present is ABSENT or isinstance(present, dict))
         if is_one_value or not isinstance(new, dict):
             value = merged(present, old, new, whole=True) if isinstance(new, dict) and not self._replaces else new

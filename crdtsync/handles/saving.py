@@ -2,6 +2,7 @@
 
 Both turn an object into the value that the map should have, check that this reads back as the object, look up the types
 of the fields to write, and write one batch. They do no I/O: they are generators that yield each call to the bucket.
+A replacement first tries without the lookup, on the condition that the map has only plain values.
 
 Both wait for their turn at the key. Other writes do not, and merge with them as the writes of another node would. Only
 a removal can make a planned batch wrong, so the batch requires what it builds on, and is planned again if that is gone.
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias
 
 from crdtsync.datatypes import conditions, lwwregister
 from crdtsync.datatypes import map as map_type
-from crdtsync.datatypes.registry import TYPES
+from crdtsync.datatypes.registry import RECORDS, TYPES
 from crdtsync.errors import (
     BatchMisuse,
     Conflict,
@@ -121,21 +122,30 @@ def replacing(backend: Backend, turn: Turn, place: Place, record: Any, ttl: Dura
     new = _storable(backend, place, record)
     if not isinstance(new, dict):
         raise not_a_record(place, record)
-    slots = list(changed_slots(backend, place, ABSENT, new))
     # A batch of plain values is right whatever came before it, so it waits for its turn without taking the lock.
     needs_lock = bool(getattr(new, "declared", None))
     for _ in range(ATTEMPTS):
-        held = yield from _locked_lookup(turn, place, slots) if needs_lock else _lookup(slots)
-        if any(kind not in PLAIN_TYPES for each in held for kind in each):
-            _check_untouched(backend, turn.open_batch(), place)
-        plan = SavePlan(backend, {slot.fields: each for slot, each in zip(slots, held, strict=True)}, replaces=True)
-        kept = plan.change_map(place, ABSENT, new)
-        if is_object(record):
-            _check_vanished(plan, place, kept, class_of(record))
+        held, assumed = None, [(RECORDS.require_plain, place, None)]
+        if needs_lock or turn.open_batch() is not None:  # a condition that fails would fail the caller's whole batch
+            slots = list(changed_slots(backend, place, ABSENT, new))
+            found = yield from _locked_lookup(turn, place, slots) if needs_lock else _lookup(slots)
+            if any(kind not in PLAIN_TYPES for each in found for kind in each):
+                _check_untouched(backend, turn.open_batch(), place)
+            held, assumed = {slot.fields: each for slot, each in zip(slots, found, strict=True)}, []
+        plan = SavePlan(backend, held, replaces=True)
+        try:
+            kept = plan.change_map(place, ABSENT, new)
+        except CrdtsyncError:
+            if held is not None:
+                raise
+            needs_lock = True  # a value that is too large for a register may be that of a set
+            continue
         if needs_lock or not plan.has_differences:
+            if is_object(record):
+                _check_vanished(plan, place, kept, class_of(record))
             deadlines = yield from _keeping_deadlines(plan, place, kept)
             try:
-                return (yield from writing(turn, place, plan.operations + deadlines + expiry))
+                return (yield from writing(turn, place, [*assumed, *plan.operations, *deadlines, *expiry]))
             except KeyLocked:
                 raise
             except (Conflict, KeyError):

@@ -11,6 +11,7 @@ from typing import Generic
 
 from crdtsync.datatypes import gset, orset
 from crdtsync.handles.base import SLICE, Handle, T
+from crdtsync.kernels import values_pack
 from crdtsync.rows import values
 from crdtsync.rows.txn import Verb
 
@@ -28,7 +29,7 @@ class _Set(Handle, Generic[T]):
 
     def update(self, elements: Iterable[T]) -> None:
         """Add all elements atomically. Duplicates count once, and an empty iterable changes nothing."""
-        encoded = list(dict.fromkeys(map(self._element, elements)))
+        encoded = list(dict.fromkeys(values_pack(elements, self._backend.value_bytes_max, self._element)))
         if encoded:
             self._write(self.UPDATE, self._place, encoded)
 

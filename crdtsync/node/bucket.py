@@ -8,8 +8,8 @@ may not be returned; all others are returned once, in order.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain
-from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes import expiry, lwwregister
@@ -24,14 +24,13 @@ from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.records import FAST
 from crdtsync.handles.removal import remove_in_steps
 from crdtsync.kernels import (
-    BY_FIELDS,
     Handles,
     cached_rows,
     maps_read,
     row_dead,
     rows_elements,
     rows_live,
-    singles_gather,
+    rows_names,
     texts_pack,
 )
 from crdtsync.membership.placement import PARTITION
@@ -59,7 +58,6 @@ if TYPE_CHECKING:
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
     from crdtsync.storage.txn import Txn as StoreTxn
 
-PAGE_FROM = 65  # from this many records on, one call is written as a page, which packs the new ones
 MAPS_AT_ONCE = 256  # maps read per kernel call, during which the GIL is held: about a millisecond
 
 
@@ -127,8 +125,7 @@ class Bucket(TypedAccessors, BulkCalls):
             return
         record = self.writer.write(self.name, verb, place, argument)
         if not record:  # `LocalReplica.change`, inlined for speed
-            run = self._runner.run
-            self._store.writes.transact(self.name, lambda txn: run(txn, verb, place, argument))
+            self._store.writes.transact(self.name, partial(self._runner.run, verb, place, argument))
         elif self._sync_each:
             self._store.wal.wait_durable(record)
         if local.written is not None:
@@ -142,17 +139,8 @@ class Bucket(TypedAccessors, BulkCalls):
                 batch.add_all(self.name, FAST.expanded(operations))
             except CrdtsyncError as error:
                 raise self.refused(error) from None
-        elif len(operations) >= PAGE_FROM and operations[0][0].fast_path == BY_FIELDS:
+        elif operations:
             self._local.apply_batch(self.name, operations)
-        elif self._local.write_refusal is None and (record := self.writer.write_all(self.name, operations)):
-            if self._sync_each and record > 0:
-                self._store.wal.wait_durable(record)
-            if self._local.written is not None:
-                self._local.written()
-        elif len(operations := FAST.expanded(operations)) == 1:
-            self.write(*operations[0])
-        else:
-            write_each(self, operations)
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
         """Run an operation and return its result. See Backend.call."""
@@ -185,7 +173,7 @@ class Bucket(TypedAccessors, BulkCalls):
 
         def run(txn: StoreTxn) -> None:
             if self._any_expiring(keys):
-                self._runner.run_all(txn, txn, list(operations_of(verb, code, keys, arguments)))
+                self._runner.run_all(list(operations_of(verb, code, keys, arguments)), None, txn)
                 return
             try:
                 self._runner.check_state()
@@ -196,7 +184,8 @@ class Bucket(TypedAccessors, BulkCalls):
         self._local.change(self.name, run)
 
     def _any_expiring(self, keys: Texts | list[str]) -> bool:
-        expiring = self._runner.expiring()
+        rows = self._store.core.named.get(self.name)
+        expiring = () if rows is None else rows.expiring
         return bool(expiring) and any(key in expiring for key in (keys if isinstance(keys, list) else keys.tolist()))
 
     def batch(
@@ -326,8 +315,7 @@ class Bucket(TypedAccessors, BulkCalls):
 
         An object that has a summary is represented by the summary's rows.
         """
-        writer = self._store.core.writer
-        rows = None if place.code.isupper() else cached_rows(writer, self.name, place, limit or SLICE)
+        rows = cached_rows(self._store.core.writer, self.name, place.prefix, b"", limit or SLICE)
         if rows is not None and (len(rows) <= large_reads.FEW or not large_reads.needs_summary(rows)):
             return rows
         if limit is None and place.code not in SINGLE:
@@ -350,6 +338,9 @@ class Bucket(TypedAccessors, BulkCalls):
         """Return whether the object has a live row."""
         if place.code in SINGLE:
             return self.contains(place, b"")
+        rows = cached_rows(self._store.core.writer, self.name, place.prefix, b"", large_reads.FEW)
+        if rows is not None and ((is_live := bool(rows_live(rows))) or len(rows) < large_reads.FEW):
+            return is_live
         found = large_reads.has_live_row(self._local, self.name, place.prefix)
         if found is not None:
             return found
@@ -366,11 +357,18 @@ class Bucket(TypedAccessors, BulkCalls):
 
     def count(self, place: Place) -> int:
         """Return the number of elements in a set."""
-        size = large_reads.set_size(self._local, self.name, place.prefix)
-        if size is not None:
-            return size
-        slices = self.slices(place.prefix, b"")
-        return sum(len(rows_live(rows)) for rows in slices)
+        size = self._size(place, is_one_step=False)
+        return sum(len(rows_live(rows)) for rows in self.slices(place.prefix, b"")) if size is None else size
+
+    def count_if_quick(self, place: Place) -> int | None:
+        """Like `count`, but return None if that takes more than one hold of the store's lock."""
+        return self._size(place, is_one_step=True)
+
+    def _size(self, place: Place, is_one_step: bool) -> int | None:
+        rows = cached_rows(self._store.core.writer, self.name, place.prefix, b"", large_reads.FEW + 1)
+        if rows is not None and len(rows) <= large_reads.FEW:
+            return len(rows_live(rows))
+        return large_reads.set_size(self._local, self.name, place.prefix, is_one_step)
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
         """Return the next `limit` elements after `after`, in byte order. Only the last page is shorter."""
@@ -385,17 +383,19 @@ class Bucket(TypedAccessors, BulkCalls):
         """Yield the rows that start with `prefix`, after the row key `after`, in slices that are each consistent."""
         more = True
         while more:
-            rows, more = self._slice(prefix, after)
+            rows, more = self.slice(prefix, after)
             yield rows
             after = rows[-1][0] if rows else after
 
-    def _slice(self, prefix: bytes, after: bytes) -> tuple[list[Row], bool]:
+    def slice(self, prefix: bytes, after: bytes, limit: int = SLICE) -> tuple[list[Row], bool]:
         """Return the next slice of rows, which is empty only at the end, and whether more may follow."""
+        if (cached := cached_rows(self._store.core.writer, self.name, prefix, after, limit)) is not None:
+            return cached, len(cached) == limit
         with self._store.lock:
             bucket = self._local.read(self.name)
             if bucket is None:
                 return [], False
-            rows, next_start = bucket.scan_page(prefix, max(after, keys.AFTER_SYSTEM) + b"\0", SLICE)
+            rows, next_start = bucket.scan_page(prefix, max(after, keys.AFTER_SYSTEM) + b"\0", limit)
             return rows, next_start is not None
 
     def fields(self, place: Place) -> list[str]:
@@ -461,13 +461,14 @@ class Bucket(TypedAccessors, BulkCalls):
 
         If `start` is the length of a map's prefix, yield its field names instead, each preceded by that prefix.
         """
-        return chain.from_iterable(self._name_slices(prefix, after, start))
+        return chain.from_iterable(self.name_slices(prefix, after, start))
 
-    def _name_slices(self, prefix: bytes, after: bytes, start: int) -> Iterator[Iterable[bytes]]:
+    def name_slices(self, prefix: bytes, after: bytes, start: int) -> Iterator[list[bytes]]:
+        """Like `names`, but yield them in slices, which may be empty."""
         more = True
         while more:
-            rows, more = self._slice(prefix, after)
-            found = _live_names(rows, start)
+            rows, more = self.slice(prefix, after)
+            found = rows_names(rows, start)
             yield found
             if more:  # the further rows of a name that was found need not be read
                 name = keys.name_of(rows[-1][0], start)
@@ -542,11 +543,3 @@ class Bucket(TypedAccessors, BulkCalls):
 
     def __repr__(self) -> str:
         return f"<bucket {self.name!r} of {self._store.node!r}>"
-
-
-def _live_names(rows: list[Row], start: int) -> list[bytes]:
-    """Return each name that has a live row once, in order. `start` is as in `Bucket.names`."""
-    code = rows[0][0][-1:] if rows and not start else b""
-    if code in SINGLE and len(singles_gather(rows, code, len(rows))[2]) == len(rows):  # each row is a live object
-        return b"".join(map(itemgetter(0), rows)).split(b"\0" + code)[:-1]
-    return list({rowkey[: rowkey.index(0, start)]: None for rowkey, image in rows if not row_dead(image)})

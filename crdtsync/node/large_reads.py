@@ -9,11 +9,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.kernels import SetSize, row_dead, rows_live
+from crdtsync.kernels import SetSize, rows_live
 from crdtsync.node.chunked_read import ChunkedRead
 from crdtsync.rows.keys import Place, name_of, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import SLICE
+from crdtsync.storage.bulk import SCAN_SLICE
 from crdtsync.storage.summaries import SUMMARIZED
 
 if TYPE_CHECKING:
@@ -27,17 +28,13 @@ UNREAD = object()
 def read_rows(local: LocalReplica, name: str, place: Place) -> list[Row] | None:
     """Return all rows of an object in the bucket `name`, including tombstones. A ledger may yield its summary."""
     prefix = place.prefix
-    with local.store.lock:
-        bucket = _unexpired(local, name, prefix)
-        if bucket is None:
-            return None
-        if place.code in SUMMARIZED:
-            rows = bucket.summarized(prefix, SLICE)
-            complete = len(rows) < SLICE
-        else:
-            rows, rest = bucket.scan_page(prefix, b"", SLICE)
-            complete = rest is None
-    return rows if complete else _read_in_slices(local, name, prefix, True)
+    if place.code in SUMMARIZED:
+        with local.store.lock:
+            if (bucket := _unexpired(local, name, prefix)) is None:
+                return None
+            if len(rows := bucket.summarized(prefix, SLICE)) < SLICE:
+                return rows
+    return _read_in_slices(local, name, prefix, True)
 
 
 def read_summary(local: LocalReplica, name: str, prefix: bytes, view: str) -> Any:
@@ -61,18 +58,16 @@ def has_live_row(local: LocalReplica, name: str, prefix: bytes) -> bool | None:
         size = bucket.objects.set_sizes.get(prefix)
         if size is not None and size.start is None:
             return size.live > 0
-        rows, rest = bucket.objects.scan(bucket, prefix, b"", FEW), None
-        if rows is None or (len(rows) == FEW and not _any_live(rows)):
-            rows, rest = bucket.scan_page(prefix, b"", FEW)
-    if rest is not None and not _any_live(rows):
-        rows = _read_in_slices(local, name, prefix, False)
-    return None if rows is None else _any_live(rows)
+        first, rest = bucket.scan_page(prefix, b"", FEW)
+    rows = first if rest is None or rows_live(first) else _read_in_slices(local, name, prefix, False)
+    return None if rows is None else bool(rows_live(rows))
 
 
-def set_size(local: LocalReplica, name: str, prefix: bytes) -> int | None:
+def set_size(local: LocalReplica, name: str, prefix: bytes, is_one_step: bool = False) -> int | None:
     """Return the size of a set. The first call counts the elements; after that, every write updates the count.
 
     Also returns None if the count cannot be cached: the bucket has corrupt rows, or the count was dropped midway.
+    With `is_one_step` it does so too if one slice does not complete the count, which the next call continues.
     """
     size = None
     while True:
@@ -85,20 +80,20 @@ def set_size(local: LocalReplica, name: str, prefix: bytes) -> int | None:
                 return None
             size = SetSize(0, b"") if known is None else known
             if size.start is not None:
-                rows, rest = bucket.scan_page(prefix, size.start, SLICE)
+                rows, rest = bucket.scan_page(prefix, size.start, SCAN_SLICE)
                 size.live, size.start = size.live + len(rows_live(rows)), rest
                 if known is None and (rest is not None or len(rows) > FEW):
                     bucket.cache.keep_size(prefix, size)
             if size.start is None:
                 return size.live
+        if is_one_step:
+            return None
         local.store.core.let_others_in()
 
 
 def _read_in_slices(local: LocalReplica, name: str, prefix: bytes, complete: bool) -> list[Row] | None:
     store, reading = local.store, ChunkedRead(name, prefix, complete)
     try:
-        with store.lock:
-            store.core.on_change.append(reading.note)
         while True:
             with store.lock:
                 bucket = _unexpired(local, name, prefix)
@@ -106,6 +101,8 @@ def _read_in_slices(local: LocalReplica, name: str, prefix: bytes, complete: boo
                     return None
                 if reading.step(bucket):
                     break
+                if reading.note not in store.core.on_change:  # a listener slows down every write
+                    store.core.on_change.append(reading.note)
             store.core.let_others_in()
     finally:
         with store.lock:
@@ -125,7 +122,3 @@ def _unexpired(local: LocalReplica, name: str, prefix: bytes) -> Bucket | None:
         if bucket.deadlines.earliest() <= now and any(deadline.at <= now for deadline in scopes.values()):
             return None
     return bucket
-
-
-def _any_live(rows: list[Row]) -> bool:
-    return any(not row_dead(image) for _, image in rows)

@@ -8,20 +8,16 @@ from __future__ import annotations
 import logging
 import zlib
 from collections.abc import Callable
-from hashlib import blake2b
-from threading import current_thread, main_thread
-from typing import TYPE_CHECKING, Any, TypeVar, cast
-
-from msgspec.msgpack import encode
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from crdtsync.config import Config
 from crdtsync.datatypes.conditions import at_node
-from crdtsync.datatypes.expiry import EXPIRE
 from crdtsync.errors import BatchMisuse, CrdtsyncError, MembershipMisuse, StartingOver
 from crdtsync.handles.base import Operation
 from crdtsync.handles.batches import CURRENT
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import Places, write_batch, write_request
+from crdtsync.kernels import Places, operations_digest
 from crdtsync.node import receipts
 from crdtsync.node.escrow import Escrow
 from crdtsync.node.holdings import Holdings
@@ -33,11 +29,10 @@ from crdtsync.node.sessions import Sessions
 from crdtsync.node.start_gate import StartGate
 from crdtsync.node.watches import Watches
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, MEMBER, STARTING_OVER, SUPERSEDED
-from crdtsync.rows import hub_keys, request_ids
+from crdtsync.rows import request_ids
 from crdtsync.rows.keys import Place, check_bucket
-from crdtsync.rows.txn import BoundedTxn
 from crdtsync.storage.deadlines import Unexpired
-from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request, WriteOutcome
+from crdtsync.storage.idempotency_table import Request, WriteOutcome
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 from crdtsync.support.portable.host import boot_mark
 from crdtsync.support.portable.processes import notice_fork
@@ -210,65 +205,32 @@ class LocalReplica:
         """
         if len(operations) >= LARGE_BATCH:
             self.before_large_batch(bucket, operations)
-        plain = request_id is None and before_commit is None
-        if plain and (done := write_batch(self.store.core.writer, bucket, operations)):
-            record, actor, seq, first = done
-            if wait and self.config.durability == "each":
-                self.store.wal.wait_durable(record)
-            if self.written is not None:
-                self.written()
-            return WriteOutcome(actor, seq, first=first)
-        is_served = not wait and before_commit is None and current_thread() is not main_thread()
-        if is_served and request_id and (compiled := self.apply_compiled(bucket, operations, request_id)):
-            return WriteOutcome(compiled[0], compiled[1], False, compiled[2])
-        run_all = self.runner(bucket).run_all
-
-        def run(txn: StoreTxn) -> WriteOutcome:
-            txn.result = run_all(txn, BoundedTxn(txn, self.batch_bytes_max), operations)
-            if before_commit is not None:
-                before_commit(txn)
-            return WriteOutcome.of(txn)
-
+        if self.write_refusal is not None:
+            self.check_writable()
+        run = partial((self.buckets.get(bucket) or self.runner(bucket)).run_all, operations, before_commit)
         if request_id is None:
-            return self.change(bucket, run, wait)
-        request_id, store = request_ids.unpinned(request_id)
-        if store not in (0, self.request_scope):
-            text = f"{self.store.node} cannot tell whether this write was applied: {request_ids.ELSEWHERE}."
-            raise self.refused(BatchMisuse(text, hint=request_ids.ELSEWHERE_HINT))
-        request = Request(request_id, digest_of(FAST.expanded(operations)))
-        if operations and receipts.is_replicated(self.store, request_id):
-            return self._once_in_cluster(bucket, request, run, wait)
-        return self._once(bucket, request, run, wait)
-
-    def apply_compiled(self, bucket: str, operations: list[Operation], request_id: str) -> tuple[int, int, Any] | None:
-        """Like `apply_batch` with `wait`=False, if the kernels can run the batch. Otherwise do nothing and return None.
-
-        It returns the outcome's actor, seq and result. It is for the threads of a server: on the main thread, a signal
-        handler could leave the write half done.
-        """
-        for verb, place, _ in operations:
-            if verb is EXPIRE and self._is_hubs(bucket, place):  # the kernels would not refuse it
-                return None
-        done = write_request(self.store.core.writer, bucket, operations, request_id)
-        if done is not None and self.written is not None:
-            self.written()
-        return done
-
-    def _is_hubs(self, bucket: str, place: Place) -> bool:
-        rows = self.store.core.named.get(bucket)
-        return rows is not None and hub_keys.entity_of(rows.peek, place.prefix) is not None
-
-    def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], object], wait: bool) -> WriteOutcome:
-        self.check_writable()
-        answer = self.store.idempotency.transact_once(bucket, request, run, wait)
+            answer = self.store.writes.transact(bucket, run, wait)
+        elif request_ids.generated(request_id):
+            answer = self.store.writes.transact_once(bucket, (request_id, digest_of(operations)), run, wait)
+        else:
+            answer = self._apply_once(bucket, operations, request_id, run, wait)
         if self.written is not None and not answer.repeated:
             self.written()
         return answer
 
-    def _once_in_cluster(
-        self, bucket: str, request: Request, run: Callable[[StoreTxn], object], wait: bool
+    def _apply_once(
+        self, bucket: str, operations: list[Operation], request_id: str, run: Callable[[StoreTxn], object], wait: bool
     ) -> WriteOutcome:
-        """Like `_once`, but an id that this node's table lacks may have a receipt in the bucket."""
+        """Apply a batch whose id a caller has given. An id that this node's table lacks may have a receipt."""
+        request_id, store = request_ids.unpinned(request_id)
+        if store not in (0, self.request_scope):
+            text = f"{self.store.node} cannot tell whether this write was applied: {request_ids.ELSEWHERE}."
+            raise self.refused(BatchMisuse(text, hint=request_ids.ELSEWHERE_HINT))
+        request = Request(request_id, digest_of(operations))
+        answer: WriteOutcome
+        if not operations or not receipts.is_replicated(self.store, request_id):
+            answer = self.store.writes.transact_once(bucket, request, run, wait)
+            return answer
         has_receipt = False
 
         def run_unless_received(txn: StoreTxn) -> None:
@@ -279,7 +241,7 @@ class LocalReplica:
             except CrdtsyncError as error:
                 raise self.refused(error) from None
 
-        answer = self._once(bucket, request, run_unless_received, wait)
+        answer = self.store.writes.transact_once(bucket, request, run_unless_received, wait)
         self.store.counters["requests_repeated"] += has_receipt
         return answer._replace(repeated=True) if has_receipt else answer
 
@@ -299,8 +261,4 @@ class LocalReplica:
 
 def digest_of(operations: list[Operation]) -> bytes:
     """Return a hash of the operations' names, objects and arguments, in order. A retry has new conditions."""
-    operations = [operation for operation in operations if operation[0].run is not at_node]
-    content = encode([(verb.name, place.prefix, argument) for verb, place, argument in operations])
-    count = len(operations)
-    head = 1 if count < 16 else 3 if count < 1 << 16 else 5  # skip the list header, as stored digests do
-    return blake2b(memoryview(content)[head:], digest_size=DIGEST_BYTES).digest()
+    return operations_digest(FAST.expanded(operations), at_node)

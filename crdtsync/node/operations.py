@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -11,7 +11,7 @@ from crdtsync.datatypes.field_guard import FieldGuard
 from crdtsync.errors import CrdtsyncError, InvalidValue
 from crdtsync.handles.base import Operation
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import BY_FIELDS, row_covered
+from crdtsync.kernels import VerbRunner, row_covered
 from crdtsync.replication.peers import MEMBER
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
@@ -20,76 +20,59 @@ from crdtsync.rows.txn import Txn, Verb
 if TYPE_CHECKING:
     from crdtsync.node.escrow import Escrow
     from crdtsync.node.replica import Replica
+    from crdtsync.storage.idempotency_table import WriteOutcome
     from crdtsync.storage.txn import Txn as StoreTxn
 
+PAGE_FROM = 3  # operations from which a batch may be written as a page; a value and its deadline never are one
+CONDITIONAL = frozenset((conditions.UNCHANGED.name, lwwregister.COMPARE_AND_SET.name))
 
-class OperationRunner:
+
+class OperationRunner(VerbRunner):
     """Runs the operations of the bucket `name`."""
 
-    __slots__ = ("_escrow", "_guard", "_is_conditional", "_local", "_store", "name")
+    __slots__ = ("_escrow", "_guard", "_local", "_store", "name")
 
     def __init__(self, local: Replica, escrow: Escrow, name: str) -> None:
         self._local, self._store, self._escrow, self.name = local, local.store, escrow, name
         self._guard = FieldGuard()
-        self._is_conditional = False  # whether the running batch depends on what its caller has read
+        super().__init__(
+            expiry.RULES, self._guard.check, FAST.expanded, local.batch_bytes_max, at_node=conditions.at_node,
+            post=ledger.POST, fold=ledger.FOLD, conditional=CONDITIONAL, bounded_code=bounded.CODE,
+        )  # fmt: skip
 
-    def run(self, txn: Txn, verb: Verb, place: Place, argument: Any) -> None:
+    def run(self, verb: Verb, place: Place, argument: Any, txn: Txn) -> None:
         """Run one operation in `txn`."""
         try:
             self.check_state()
-            self._run(txn, verb, place, argument, place.name in self.expiring())
+            self._run(txn, verb, place, argument)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
 
-    def run_all(self, txn: StoreTxn, bounded_txn: Txn, operations: list[Operation]) -> Any:
-        """Run all operations of `txn` and return the result of the last.
-
-        Operations that can write many rows go through `bounded_txn`, which stops them at the batch size limit. For
-        single-row operations, the store's own size check comes early enough.
-        """
-        expiring = self.expiring()
-        # The keys of this batch that have a deadline. The compiled loop does not handle deadlines.
-        timed = {place.name for _, place, _ in operations if place.name in expiring} if expiring else set()
+    def run_all(
+        self, operations: list[Operation], before_commit: Callable[[StoreTxn], None] | None, txn: StoreTxn
+    ) -> WriteOutcome:
+        """Run all operations of `txn`, whose result becomes that of the last."""
         try:
             self.check_state()
             self._is_conditional = False
-            first = 0 if timed else txn.run_page(operations)
-            result = self._run_each(txn, bounded_txn, operations, first, timed)
+            first = txn.run_page(operations) if len(operations) >= PAGE_FROM else 0
+            txn.result = self._run_each(txn, operations, first)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
         if self._is_conditional:
             named = {values.load(argument) for verb, _, argument in operations if verb.run is conditions.at_node}
             self._local.locks.overtake(self.name, txn.keys, named)
-        return result
-
-    def _run_each(
-        self, txn: StoreTxn, bounded_txn: Txn, operations: list[Operation], first: int, timed: set[str]
-    ) -> Any:
-        """From index `first` on, run what the compiled loop can, and each other operation in Python."""
-        number, count = first, len(operations)
-        while (number := number if timed else txn.run_fast(operations, number)) < count:
-            verb, place, argument = operations[number]
-            if verb is ledger.POST and not timed:
-                number, result = self._post_movements(txn, operations, number), None
-            elif verb.fast_path == BY_FIELDS:
-                result = self._run_each(txn, bounded_txn, FAST.expanded([operations[number]]), 0, timed)
-            else:
-                result = self._run(bounded_txn if verb.bulk else txn, verb, place, argument, place.name in timed)
-            if verb is expiry.EXPIRE:
-                timed.add(place.name)
-            elif verb is conditions.UNCHANGED or verb is lwwregister.COMPARE_AND_SET:
-                self._is_conditional = True
-            number += 1
-            if number == count:
-                return result
-        return None
+        if before_commit is not None:
+            before_commit(txn)
+        outcome: WriteOutcome = self._store.writes.outcome_of(txn)
+        return outcome
 
     def _post_movements(self, txn: StoreTxn, operations: list[Operation], first: int) -> int:
         """Run consecutive posts to ledgers, reading their rows in bulk. Return the index of the last."""
         posts = []
         for number in range(first, len(operations)):
             verb, place, arguments = operations[number]
-            if verb is not ledger.POST:
+            if verb is not ledger.POST or txn.is_timed(place.name):
                 break
             posts.append((place, ledger.movement_to_post(place, arguments)))
         txn.preload([movement[0] for _, movement in posts])
@@ -101,13 +84,8 @@ class OperationRunner:
             ledger.put_movement(txn, place, *movement)
         return first + len(posts) - 1
 
-    def _run(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:
-        if verb.run is conditions.at_node:
-            return self._check(verb, place.name, values.load(argument))
-        if has_deadline:
-            expiry.settle(txn, place, verb)
-        if place.levels and verb.writes:
-            self._guard.check(txn, place)
+    def _run_in_cluster(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:
+        """Run a fold, or an operation on a bounded counter. Both depend on what the other members have."""
         if verb is ledger.FOLD:
             verb = verb._replace(run=partial(ledger.fold, is_stable=self._stability_test()))
         run = partial(expiry.run, verb) if has_deadline else verb.run
@@ -116,9 +94,9 @@ class OperationRunner:
         with self._escrow.operation(self.name, verb, place, argument):
             return run(txn, place, argument)
 
-    def _check(self, condition: Verb, key: str, argument: object) -> None:
+    def _check(self, condition: Verb, key: str, payload: bytes) -> None:
         """Raise Conflict unless a condition holds."""
-        locks = self._local.locks
+        locks, argument = self._local.locks, values.load(payload)
         if not isinstance(argument, str):
             raise InvalidValue(f"The argument of {condition.name} must be text.", hint="See docs/guide/types.md.")
         if condition is conditions.UNCHANGED:
@@ -143,11 +121,6 @@ class OperationRunner:
             stable = holders.stable
         by_index = store.core.actors.to_indexes(stable)
         return lambda image: row_covered(image, by_index)
-
-    def expiring(self) -> Collection[str]:
-        """Return the keys that have a deadline."""
-        rows = self._store.core.named.get(self.name)
-        return () if rows is None else rows.expiring
 
     def check_state(self) -> None:
         """Raise if the node's membership state or its placement forbids writes. Needs the store lock."""

@@ -16,7 +16,7 @@ from crdtsync.kernels import row_cell, row_cell_value
 from crdtsync.rows import keys, request_ids, values
 from crdtsync.rows.amounts import STEP_MAX
 from crdtsync.rows.txn import put_value, remove_below
-from crdtsync.storage.idempotency import reused
+from crdtsync.storage.idempotency_table import reused
 
 if TYPE_CHECKING:
     from crdtsync.storage.idempotency_table import Request

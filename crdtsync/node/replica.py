@@ -20,6 +20,7 @@ T = TypeVar("T")
 class Replica(Holder, Protocol):
     """A store and the checks that guard access to it. `LocalReplica` implements this and documents each member."""
 
+    batch_bytes_max: int
     clock: Clock
     holdings: Holdings
     locks: Locks

@@ -71,7 +71,7 @@ def check_replacement(space: Keyspace, head: bytes) -> None:
 
 def check_flush(space: Keyspace) -> None:
     """Raise Misuse if a hub keeps its records in the bucket."""
-    if first_live(space, HUB_STATE) is not None:  # type: ignore[arg-type]
+    if first_live(space, HUB_STATE) is not None:
         raise Misuse(
             f"Database {space.database.number} is the bucket {space.database.name!r}, which has a hub's records. "
             "Flushing it would delete them in every system.",

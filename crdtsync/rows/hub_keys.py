@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import sha256
 
-from crdtsync.kernels import row_dead, row_latest
+from crdtsync.kernels import entity_of as entity_of
+from crdtsync.kernels import row_latest
 from crdtsync.rows import values
 
 # The hub's state is under this prefix in the records' bucket, and in a log bucket; see hub/store/state.py.
@@ -24,16 +25,6 @@ HUB_RECORD_STATES = (
 _MERGED = HUB_PREFIX.encode() + b"e/%b/m/%b"
 # The hub abbreviates a name that is too long, and keeps the whole one in a register; see hub/store/long_names.py.
 _ELLIPSIS, _DIGITS, _WHOLE_NAME = "…".encode(), 32, HUB_PREFIX.encode() + b"names/%b\0l"
-_LISTING = HUB_ENTITIES.encode() + b"%b\0l"
-
-
-def entity_of(get: Callable[[bytes], bytes | None], rowkey: bytes) -> bytes | None:
-    """Return the entity to which the key of a (partial) row key belongs, or None. `get` looks up a row."""
-    entity, colon, _ = rowkey.partition(b":")
-    if not colon or 0 in entity:
-        return None
-    image = get(_LISTING % entity)
-    return None if image is None or row_dead(image) else entity
 
 
 def merged_row_of(get: Callable[[bytes], bytes | None], rowkey: bytes, key_bytes_max: int) -> bytes:

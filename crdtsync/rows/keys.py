@@ -105,11 +105,11 @@ class Place(PlaceState):
 
         Raises InvalidKey if the field name is invalid or longer than `most` bytes, or nests deeper than `depth_max`.
         """
+        if (place := self._inside(field, code, depth_max, most)) is not None:
+            return place
         if len(self.fields) >= depth_max:
             raise InvalidKey(f"A map field nests deeper than {depth_max} maps.")
-        text = check_field(field, most)
-        level = self.field(text)
-        return Place(self.name, (*self.fields, text.decode()), code, level + code, (level, *self.levels))
+        return self.inside(check_field(field, most).decode(), code, depth_max, most)  # a subclass of str
 
 
 def top(name: str, code: bytes, most: int = NAME_MAX) -> Place:

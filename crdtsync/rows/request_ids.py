@@ -9,21 +9,17 @@ from __future__ import annotations
 
 import re
 
+from crdtsync.kernels import generated_id
+
 ELSEWHERE = "the first attempt went to another node, or the node's machine has restarted since"
 ELSEWHERE_HINT = "Repeat the write at the `address` of the OutcomeUnknown. After a restart, read the data to find out."
-_GENERATED = re.compile(r"([0-9a-f]{24})-([0-9a-f]{1,15})").fullmatch
 _PINNED = re.compile(r"([0-9a-f]{24}-[0-9a-f]{1,15})@([0-9a-f]{1,16})").fullmatch
-
-
-def generated(id: str) -> tuple[str, int] | None:
-    """Return the client and the number of a generated id, or None for an id that a caller has chosen."""
-    found = _GENERATED(id)
-    return found and (found[1], int(found[2], 16))
+generated = generated_id  # returns the client and the number of a generated id, or None for a chosen one
 
 
 def chosen(id: str) -> str:
     """Return a caller's id in a form that cannot be taken for a generated one, as an ObjectId with a number would."""
-    return f"{id}#" if _GENERATED(id) else id
+    return f"{id}#" if generated(id) else id
 
 
 def pinned(id: str, store: int) -> str:
@@ -33,5 +29,5 @@ def pinned(id: str, store: int) -> str:
 
 def unpinned(id: str) -> tuple[str, int]:
     """Undo `pinned`. The store is 0 if the id has none."""
-    found = _PINNED(id)
+    found = "@" in id and _PINNED(id)
     return (found[1], int(found[2], 16)) if found else (id, 0)

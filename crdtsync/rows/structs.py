@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -23,8 +24,13 @@ def fields_of(record: Any) -> Mapping[Any, Any] | None:
         pairs = zip(record.__struct_encode_fields__, msgspec.structs.astuple(record), strict=True)
         return tag | {name: value for name, value in pairs if value is not msgspec.UNSET}
     if dataclasses.is_dataclass(kind):
-        return {field.name: getattr(record, field.name) for field in dataclasses.fields(kind)}
+        return {name: getattr(record, name) for name in _field_names(kind)}
     if hasattr(kind, "model_validate"):
         dumped = record.model_dump(round_trip=True)
         return dumped if isinstance(dumped, Mapping) else None
     return None
+
+
+@lru_cache(256)
+def _field_names(dataclass: Any) -> list[str]:
+    return [field.name for field in dataclasses.fields(dataclass)]

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any, NamedTuple, Protocol
 
-from crdtsync.errors import BatchTooLarge, InvalidValue
-from crdtsync.kernels import SLOW_PATH, prefix_remove, row_dead, row_payloads, rows_payloads, rows_remove, values_set
+from crdtsync.errors import InvalidValue
+from crdtsync.kernels import SLOW_PATH, row_payloads, rows_payloads, rows_remove
+from crdtsync.kernels import BoundedTxn as BoundedTxn
+from crdtsync.kernels import first_live as first_live
+from crdtsync.kernels import put_value as put_value
+from crdtsync.kernels import remove_below as remove_below
+from crdtsync.kernels import remove_if_live as remove_if_live
+from crdtsync.kernels import size_limit as size_limit
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -37,6 +42,12 @@ class Txn(Protocol):
 
     def scan(self, prefix: bytes, after: bytes = b"", limit: int = SLICE) -> list[Row]:
         """Return, in order, up to `limit` rows that start with `prefix` and follow `after`. Includes tombstones."""
+
+    def is_timed(self, name: str) -> bool:
+        """Return whether a key or a field of it has a deadline, or has had one during this transaction."""
+
+    def timed_scopes(self, prefix: bytes) -> list[bytes]:
+        """Return, in order, the keys and fields under a prefix within a key that may have a deadline."""
 
     def put(self, rowkey: bytes, image: bytes) -> None: ...
 
@@ -98,23 +109,6 @@ def slices_below(source: Scanner, prefix: bytes, after: bytes = b"") -> Iterator
         after = rows[-1][0]
 
 
-def first_live(source: Scanner, prefix: bytes, after: bytes = b"") -> bytes | None:
-    """Return the key of the first live row that starts with `prefix` and follows `after`, or None.
-
-    The very first row is usually live, so the scan starts with small slices.
-    """
-    limit = 4
-    while True:
-        rows = source.scan(prefix, after, limit)
-        for rowkey, image in rows:
-            if not row_dead(image):
-                return rowkey
-        if len(rows) < limit:
-            return None
-        after = rows[-1][0]
-        limit = min(limit * 4, SLICE)
-
-
 def arguments_of(payloads: list[bytes], *names: str) -> list[Any]:
     """Decode the ARGUMENTS of an operation with the parameters `names`. Raises InvalidValue if the count differs."""
     if len(payloads) != len(names):
@@ -133,72 +127,6 @@ def all_siblings(rows: list[Row]) -> list[list[Any]]:
     return found
 
 
-def put_value(txn: Txn, rowkey: bytes, payload: bytes) -> None:
-    """Replace all values of a multi-value row by one."""
-    actor, seq = txn.next_event()
-    txn.put(rowkey, values_set(txn.get(rowkey), actor, seq, payload))
-
-
-def remove_if_live(txn: Txn, rowkey: bytes) -> None:
-    """Remove one row. Creates no event if the row is absent or a tombstone."""
-    image = txn.get(rowkey)
-    if image is not None and not row_dead(image):
-        remove_row(txn, rowkey, image)
-
-
-def remove_below(txn: Txn, prefix: bytes) -> None:
-    """Remove every live row under `prefix` (observed-remove). Each row gets its own removal event.
-
-    A concurrent write has dots that these removals have not seen, so it survives the merge. Raises BatchTooLarge before
-    writing anything if the row keys alone exceed the transaction's size limit.
-    """
-    if not prefix_remove(txn, prefix, size_limit(txn), ROW_BYTES, SLICE):
-        raise BatchTooLarge(f"A removal writes over {size_limit(txn):,} bytes of rows.")
-
-
-def size_limit(txn: Txn) -> int:
-    """Return how many bytes of rows a transaction may write. Only some transactions have a limit."""
-    return getattr(txn, "bytes_max", sys.maxsize)
-
-
 def remove_row(txn: Txn, rowkey: bytes, image: bytes) -> None:
     """Replace one live row with a tombstone."""
     rows_remove(txn, [(rowkey, image)])
-
-
-class BoundedTxn:
-    """A transaction limited to `bytes_max` bytes, because its rows must be replicated in one chunk."""
-
-    __slots__ = (
-        "_left",
-        "_put",
-        "bytes_max",
-        "get",
-        "is_edge",
-        "next_event",
-        "node",
-        "now_us",
-        "remove_later",
-        "scan",
-        "stamp",
-        "sync_before_publishing",
-    )  # fmt: skip
-
-    def __init__(self, txn: Txn, bytes_max: int) -> None:
-        self.get, self.scan, self.next_event, self.stamp = txn.get, txn.scan, txn.next_event, txn.stamp
-        self._put, self.node, self.now_us = txn.put, txn.node, txn.now_us
-        self.is_edge, self.sync_before_publishing = txn.is_edge, txn.sync_before_publishing
-        self.remove_later = txn.remove_later
-        self._left = self.bytes_max = bytes_max
-
-    @property
-    def used(self) -> int:
-        """Bytes of the rows put so far."""
-        return self.bytes_max - self._left
-
-    def put(self, rowkey: bytes, image: bytes) -> None:
-        """Write a row, as Txn.put does. Raises BatchTooLarge."""
-        self._left -= len(rowkey) + len(image) + ROW_BYTES
-        if self._left < 0:
-            raise BatchTooLarge(f"A batch writes over {self.bytes_max:,} bytes of rows.")
-        self._put(rowkey, image)

@@ -6,8 +6,7 @@ a peer repairs it. The *event log* maps each dot to the row that it changed, and
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from operator import countOf
@@ -22,8 +21,8 @@ from crdtsync.kernels import (
     LOG_KEY,
     NUMBER,
     BucketState,
+    StoreLock,
     keys_named,
-    layer_put,
     layer_rows,
     layers_newer,
     listings_merge,
@@ -62,7 +61,6 @@ from crdtsync.storage.table.encoding import (
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 from crdtsync.storage.util.assign import Attribute
 
-ABSENT = b"absent"  # sentinel, compared by identity: the lookup found no entry, not even None
 ANY = b""  # wildcard that stands for every physical key
 LIVE, HIDDEN, DROPPED = 0, 1, 2  # states: in use; receiving a snapshot transfer; waiting for its rows to be deleted
 
@@ -85,9 +83,9 @@ class Examined:
 class Bucket(BucketState):
     """Rows by row key, and the version vector of the events that they contain. Vectors are {actor index: seq}."""
 
-    def __init__(
-        self, number: int, name: str, lock: AbstractContextManager[Any], snapshot: Callable[[], Snapshot], cache: int
-    ) -> None:
+    summaries: Summaries
+
+    def __init__(self, number: int, name: str, lock: StoreLock, snapshot: Callable[[], Snapshot], cache: int) -> None:
         """`lock` is the store's lock. `snapshot` returns the row table's current snapshot, renewed by each commit."""
         self.lock = lock
         self.number, self.name, self.state = number, name, LIVE
@@ -127,27 +125,6 @@ class Bucket(BucketState):
         self._digest: int | None = 0  # excludes the memtables' changes; None if it must be recomputed from the rows
 
     # -- reading
-
-    def get(self, rowkey: bytes) -> bytes | None:
-        """Return the encoded row, or None. Raises RowDamaged if the row is quarantined."""
-        with self.lock:
-            image = self.active.rows_for(rowkey).get(rowkey, ABSENT)
-            return self.below(rowkey) if image is ABSENT else image
-
-    def below(self, rowkey: bytes) -> bytes | None:
-        """Like `get`, for a row that is not in the active memtable. The caller holds the lock."""
-        if self.frozen is not None:
-            image = self.frozen.rows_for(rowkey).get(rowkey, ABSENT)
-            if image is not ABSENT:
-                return image
-        if not self.table_dirty:
-            return None
-        image = self.cache.get(rowkey, ABSENT)
-        if image is not ABSENT:
-            return image
-        image = self.in_table(rowkey)
-        self.cache.put(rowkey, image)
-        return image
 
     def in_table(self, rowkey: bytes) -> bytes | None:
         """Like `below`, for a row that is in neither the frozen memtable nor the cache. Does not cache it."""
@@ -518,31 +495,6 @@ class Bucket(BucketState):
 
     # -- writing
 
-    def install_events(
-        self,
-        actor: int,
-        first: int,
-        events: Sequence[bytes],
-        keys: list[bytes],
-        images: list[bytes | None],
-        before: list[bytes | None],
-        records: dict[bytes, bytes] | None = None,
-    ) -> None:
-        """Install the rows changed by consecutive local events, starting at seq `first`.
-
-        `events` has the row key of each event. `before` has each row's previous encoding, or may have None for a row
-        that is in the active memtable. `records` has the packed records of new keys, whose rows are not in `keys`.
-        """
-        active = self.active
-        updated = self._index(keys, images, before)
-        active.replaced += layer_put(active, keys, images, before, self.objects)
-        if records:
-            active.add_records(records, self.objects)
-        self.summaries.attach(updated)
-        active.note_events(actor, first, events)
-        self.clock[actor] = self.unsynced[actor] = first + len(events) - 1
-        self.outward = None
-
     def install(self, keys: list[bytes], images: Images, before: Images, are_collected: bool = False) -> None:
         """Install rows that no local event produced (None: garbage-collected). `before` has their old encodings.
 
@@ -553,25 +505,21 @@ class Bucket(BucketState):
         self.summaries.attach(updated)
 
     def _index(
-        self, keys: list[bytes], images: Images, before: Images, are_collected: bool = False
+        self, keys: list[bytes], images: Images, before: Images, are_collected: bool = False, is_local: bool = False
     ) -> dict[bytes, Summary]:
         """Update deadlines and summaries for rows about to be installed. Return the summaries to reattach."""
-        changes = []
-        named = keys_named(keys, self.summaries.by_name)
-        others = self.deadlines.note(keys, images, named, self.clock, are_collected) if named else named
-        if len(others) < len(named):
-            self.note_system(expiry.HEAD, None)  # once for all deadlines
+        if not (named := keys_named(keys, self.summaries.by_name)):
+            return {}
+        changes, due = [], self.deadlines.upcoming[:1]
+        others = self.deadlines.note(keys, images, named, self.clock, are_collected)
+        if len(others) < len(named) and not (is_local and due and due == self.deadlines.upcoming[:1]):
+            self.note_system(expiry.HEAD, None)  # once for all deadlines, if the next sweep may have to come earlier
         for at in others:
             if keys[at].startswith(SYSTEM):
                 self.note_system(keys[at], images[at])
             else:
                 changes.append((keys[at], self.active.rows_for(keys[at]).get(keys[at], before[at]), images[at]))
         return self.summaries.detach(changes) if changes else {}
-
-    def note_deadlines(self, keys: list[bytes], images: list[bytes | None]) -> None:
-        """Index deadline rows that the compiled writer is about to install."""
-        if self.deadlines.note_rows(keys, images, self.clock):
-            self.note_system(expiry.HEAD, None)
 
     def note_system(self, rowkey: bytes, image: bytes | None) -> None:
         """Handle a change to a system row."""

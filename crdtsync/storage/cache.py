@@ -58,7 +58,7 @@ class Cache(CacheState):
 
     def _set_generations(self, young: dict[bytes, bytes | None], old: dict[bytes, bytes | None]) -> None:
         self._young, self._old = young, old
-        self.generations = young, old  # for lookups that do not promote the row, as on every write
+        self.generations = young, old  # for `BucketState.get`, which puts an old row that is read again
 
     @property
     def size(self) -> int:
@@ -67,15 +67,6 @@ class Cache(CacheState):
 
     def __len__(self) -> int:
         return len(self._young) + len(self._old)
-
-    def get(self, key: bytes, absent: bytes | None) -> bytes | None:
-        """Return the cached row, or `absent` on a miss."""
-        image = self._young.get(key, absent)
-        if image is absent:
-            image = self._old.get(key, absent)
-            if image is not absent:
-                self.put(key, image)
-        return image
 
     def put(self, key: bytes, image: bytes | None) -> None:
         """Cache a row read from the table."""

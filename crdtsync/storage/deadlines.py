@@ -102,15 +102,6 @@ class Deadlines:
                 self._note_replaced(dict(clock))
         return others
 
-    def note_rows(self, keys: list[bytes], images: list[bytes | None], clock: Clock) -> bool:
-        """Like `note`, for rows that are all deadlines. Return whether the time of the next sweep may have changed."""
-        due = self.upcoming[:1]
-        deadlines_note(self, keys, images, [0] if len(keys) == 1 else list(range(len(keys))))
-        self.used = True
-        if self.replaced:
-            self._note_replaced(dict(clock))
-        return not due or self.upcoming[:1] != due
-
     def _note_notice(self, rowkey: bytes, image: bytes | None) -> None:
         self._unread.pop(rowkey, None)
         if not self.is_swept:  # the node that ends a notice may have seen the changes in another order
@@ -224,8 +215,11 @@ class Deadlines:
 
     def first_of(self, scopes: list[bytes]) -> int:
         """Return the earliest deadline in force among `scopes`, or NEVER."""
-        found = ((scope, self.of(scope)) for scope in scopes)
-        return min((it.at for scope, it in found if it and not is_void(it, self._get, scope)), default=NEVER)
+        first = NEVER
+        for scope in scopes:
+            if (deadline := self.of(scope)) and deadline.at < first and not is_void(deadline, self._get, scope):
+                first = deadline.at
+        return first
 
     def around(self, rowkey: bytes) -> int:
         """Return the earliest deadline in force on the key and the fields that contain a row, or NEVER."""

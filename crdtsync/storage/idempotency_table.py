@@ -10,20 +10,18 @@ have been evicted.
 from __future__ import annotations
 
 import struct
-from collections import OrderedDict, deque
 from typing import Any, NamedTuple
 
-from crdtsync.rows.request_ids import generated
+from crdtsync.errors import BatchMisuse
+from crdtsync.kernels import RequestTable
 from crdtsync.storage.table.encoding import META, REQUESTS, encode_meta
 from crdtsync.storage.table.kv import Changes
-from crdtsync.storage.txn import Txn
 from crdtsync.storage.util.assign import Attribute
 
 DIGEST_BYTES = 8  # digest of a request's operations; long enough to detect an id reused by mistake
 EVICTED = b"evicted/"  # in the meta database, + client: the highest number of its evicted ids
 CLIENTS_MAX = 100_000  # for which that number is kept
 NUMBER = struct.Struct(">Q")
-OVERHEAD = 200  # approximate bytes that Python needs per id, beyond its text
 ENTRY = struct.Struct("<QQIQ8s")  # number, ms, actor, seq, digest
 
 
@@ -42,13 +40,6 @@ class WriteOutcome(NamedTuple):
     repeated: bool = False  # this is the stored outcome of an earlier write with the same id
     result: Any = None  # what the last operation returned
     first: int = 0  # its first event, or 0 if that is not known
-
-    @classmethod
-    def of(cls, txn: Txn) -> WriteOutcome:
-        """Return the outcome of a transaction that has just run."""
-        if not txn.keys:
-            return cls(0, 0, False, txn.result)
-        return cls(txn.actor, txn.next - 1, False, txn.result, txn.first)
 
 
 class Entry(NamedTuple):
@@ -92,40 +83,19 @@ class UnsavedRequests(NamedTuple):
         changes.put(META, [(key, encode_meta(key, number)) for key, number in evicted.items() if number is not None])
 
 
-class IdempotencyTable:
-    """The retained idempotency keys of a store, guarded by the store's lock."""
+class IdempotencyTable(RequestTable):
+    """The retained idempotency keys of a store, guarded by the store's lock. Adding and evicting one is compiled."""
 
     def __init__(self, most: int, age_max: float) -> None:
         """Keep at most `most` ids, each for at most `age_max` seconds."""
-        self._most, self._age_ms = most, int(age_max * 1000)
-        self.next_number = 0  # number of the next request
-        self._held: dict[bytes, bytes] = {}
-        self._order: deque[bytes] = deque()  # keys of `_held`, oldest first
-        # Numbers below `_saved` are in the row table. Numbers below `_offered` are too, if their commit succeeded.
-        self._saved = self._offered = 0
-        self._pending = 0  # bytes added since the last commit
-        self._gone: list[int] = []  # evicted numbers that are, or may be, in the row table
-        self.evicted: OrderedDict[str, int] = OrderedDict()  # by client, least recently changed first
-        self._unsaved_clients: dict[str, int | None] = {}
-        self.bytes = 0  # approximate memory use
+        super().__init__(most, age_max, CLIENTS_MAX)
 
     def __len__(self) -> int:
         return len(self._held)
 
-    def has(self, bucket: str, id: str) -> bool:
-        """Return False only if an id is new in a bucket. One that a caller has chosen may have a receipt there."""
-        found = generated(id)
-        return not found or found[1] <= self.evicted.get(found[0], -1) or f"{bucket}\0{id}".encode() in self._held
-
-    def may_have_forgotten(self, id: str) -> bool:
-        """Return whether a generated id is not newer than all of its client's evicted ones."""
-        found = generated(id)
-        return found is not None and found[1] <= self.evicted.get(found[0], -1)
-
     def find(self, bucket: str, id: str, now_ms: int) -> Entry | None:
         """Return the entry for an id in a bucket, or None if it is unknown or has been evicted."""
-        self.trim(now_ms)
-        packed = self._held.get(_key(bucket, id))
+        packed = self.packed_entry(bucket, id, now_ms)
         return None if packed is None else Entry.unpack(packed)
 
     def age(self, now_ms: int) -> float | None:
@@ -134,64 +104,16 @@ class IdempotencyTable:
             return None
         return max(0, now_ms - int(ENTRY.unpack_from(self._held[self._order[0]])[1])) / 1000
 
-    def note(self, request: Request, bucket: str, now_ms: int, result: bytes = b"") -> list[Any]:
-        """Return the WAL fields for a new request: number, bucket, id, digest, ms, and the result if there is one."""
-        fields = [self.next_number, bucket, request.id, request.digest, now_ms]
-        return [*fields, result] if result else fields
-
-    def add(self, fields: list[Any], actor: int, seq: int) -> int:
-        """Add a completed request unless its number is known. Return the bytes that this makes dirty."""
-        number, bucket, id, digest, ms, *result = fields
-        if number < self.next_number:  # WAL replay of an entry that the row table already has
-            return 0
-        size = self._keep(_key(bucket, id), number, ENTRY.pack(number, ms, actor, seq, digest) + b"".join(result))
-        self._pending += size
-        self.trim(ms)
-        return size
-
     def load(self, value: list[Any]) -> None:
         """Load an entry from the row table. Entries must be loaded in key order."""
         number, bucket, id, digest, ms, actor, seq, *result = value
         self._saved = self._offered = number + 1
-        self._keep(_key(bucket, id), number, ENTRY.pack(number, ms, actor, seq, digest) + b"".join(result))
+        self._keep([number, bucket, id, digest, ms, *result], actor, seq)
 
     def skip(self, number: int) -> None:
         """Skip an unreadable entry of the row table. The next commit deletes it."""
         self._gone.append(number)
         self._saved = self._offered = self.next_number = number + 1
-
-    def _keep(self, key: bytes, number: int, packed: bytes) -> int:
-        if key in self._held:  # the id was reused after eviction, and the limits have been raised since
-            self._order.remove(key)
-            self._evict(key)
-        size = len(key) + len(packed) + OVERHEAD
-        self._held[key] = packed
-        self._order.append(key)
-        self.next_number = number + 1
-        self.bytes += size
-        return size
-
-    def trim(self, now_ms: int) -> None:
-        """Evict the oldest ids that exceed the count or age limit."""
-        while self._order:
-            key = self._order[0]
-            ms = ENTRY.unpack_from(self._held[key])[1]
-            if len(self._order) <= self._most and ms + self._age_ms >= now_ms:
-                return
-            self._order.popleft()
-            self._evict(key)
-
-    def _evict(self, key: bytes) -> None:
-        packed = self._held.pop(key)
-        number = ENTRY.unpack_from(packed)[0]
-        self.bytes -= len(key) + len(packed) + OVERHEAD
-        if number < self._offered:
-            self._gone.append(number)
-        if found := generated(key.partition(b"\0")[2].decode()):
-            client = found[0]
-            self.evicted[client] = self._unsaved_clients[client] = max(found[1], self.evicted.pop(client, 0))
-            if len(self.evicted) > CLIENTS_MAX:
-                self._unsaved_clients[self.evicted.popitem(last=False)[0]] = None
 
     # -- checkpoints
 
@@ -227,8 +149,21 @@ class IdempotencyTable:
         ]
 
 
-def _key(bucket: str, id: str) -> bytes:
-    return f"{bucket}\0{id}".encode()
+def reused(bucket: str, id: str) -> BatchMisuse:
+    """Return the error for an id that comes with other operations than the first time."""
+    return BatchMisuse(
+        f"Request id {id!r} of bucket {bucket!r} was already used for other operations.",
+        hint="A retry must repeat the same operations in the same order. Give a new write a new id.",
+    )
+
+
+def forgotten(id: str) -> BatchMisuse:
+    """Return the error for a generated id that may have been evicted."""
+    return BatchMisuse(
+        f"The retry of request {id!r} comes too late: the node no longer knows whether it has applied that write.",
+        changed="The retry has changed nothing.",
+        hint="Read the data to find out. For late retries, give a batch a request_id of your own.",
+    )
 
 
 def _rows(entries: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:

@@ -25,6 +25,7 @@ from crdtsync.kernels import (
     Sorter,
     keys_between,
     keys_bounds,
+    layer_keys,
     layer_last,
     layer_log,
     layer_put,
@@ -165,10 +166,6 @@ class Memtable(LayerState):
         self.add_records(records, objects)
         self._received.append(records)
 
-    def note_events(self, actor: int, first: int, keys: Sequence[bytes]) -> None:
-        """Record consecutive local events starting at seq `first`. They are added to the event log lazily."""
-        self.runs.append((actor, first, keys))
-
     def beyond(self, actor: int, seq: int) -> Iterator[bytes]:
         """Iterate over the row keys of an actor's events after `seq`, newest first, including superseded events."""
         self._log_all_arrived(actor, seq)
@@ -276,6 +273,8 @@ class Memtable(LayerState):
 
     def keys(self, start: bytes, stop: bytes | None) -> Iterable[bytes]:
         """Return the row keys with start <= key < stop, in order. Their rows are then in `loose`."""
+        if (of_key := layer_keys(self, start, stop)) is not None:
+            return of_key
         if self.records and self._packed and start < self._packed[1] and (stop is None or stop > self._packed[0]):
             self._unpack_range(start, stop)
         if stop is not None and len(self._fresh) - self._sorted > MANY:

@@ -25,7 +25,6 @@ from crdtsync.storage.error_counter import log
 from crdtsync.storage.fold import Folder
 from crdtsync.storage.gc import GarbageCollector
 from crdtsync.storage.holdings import Holdings
-from crdtsync.storage.idempotency import IdempotentWrites
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.format_1 import find_misplaced_row
@@ -77,7 +76,6 @@ class Store:
         self.identity = identity = Identity(core)
         self.checkpointer = checkpointer = Checkpointer(core, recovery.saved_actors, recovery.old_requests)
         self.writes = writes = LocalWrites(core, catalog, identity, checkpointer)
-        self.idempotency = IdempotentWrites(core, catalog, identity, writes)
         self.gc = GarbageCollector(core, catalog)
         self.compactor = Compactor(core, file)
 

@@ -1,100 +1,66 @@
-"""The slow path of local writes: transactions, and backpressure while checkpoints fall behind."""
+"""Local transactions, with or without a request id, and backpressure while checkpoints fall behind."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from crdtsync.datatypes import large_strings
 from crdtsync.errors import ActorsExhausted, BatchTooLarge, CrdtsyncError, DiskFull, EnvironmentFault, Overloaded
-from crdtsync.kernels import records_rows
+from crdtsync.kernels import Commits
+from crdtsync.rows import values
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
 from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
+from crdtsync.storage.idempotency_table import WriteOutcome, forgotten, reused
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal import record_types
 from crdtsync.support.clock import monotonic
 from crdtsync.support.portable.waits import next_slice
 
-T = TypeVar("T")
 LONGEST_DELAY = 0.005  # seconds by which a write is delayed just below dirty_bytes_max
 WARN_ACTORS = 0.75  # share of actors_max above which each new actor is logged
 
 
-class LocalWrites:
-    """Runs transactions. The compiled `Writer` handles simple writes itself and leaves the others to this class."""
+class LocalWrites(Commits):
+    """Runs transactions. `transact` and `transact_once` are compiled, and leave their rare steps to this class."""
+
+    _core: Core
+    _catalog: Catalog
 
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, checkpointer: Checkpointer) -> None:
-        self._core, self._catalog, self._identity, self._checkpointer = core, catalog, identity, checkpointer
+        super().__init__(core, catalog, identity, Txn, WriteOutcome, values.encode)
+        self._checkpointer = checkpointer
 
-    def transact(self, name: str, ops: Callable[[Txn], T], wait: bool = True, ignore_actor_limit: bool = False) -> T:
-        """Run `ops` on a bucket. Its writes take effect atomically, or not at all if it raises.
+    def _new_bucket(self, name: str) -> Bucket:
+        """Return a bucket that enters the catalog once a transaction has written to it."""
+        with self._core.errors:
+            return self._catalog.new(name)
 
-        With durability "each", return once they are on disk. With `wait=False` the caller does that waiting, may hold
-        the lock, and must have called `check_not_reentrant`. Raises what `ops` raises, BatchTooLarge, ActorsExhausted,
-        DiskFull, JournalFailed, Overloaded, Closed, Forked, SignalMisuse.
-        """
+    def _count(self, error: Exception) -> None:
+        if isinstance(error, CrdtsyncError):
+            self._core.errors.count(error)
+
+    def _stored_outcome(self, name: str, id: str, digest: bytes, now_ms: int) -> WriteOutcome:
+        """Answer a request that is not new."""
         core = self._core
-        core.wal.check_usable()
-        if wait:
-            core.check_not_reentrant()
-        with core.lock:
-            if core.writer.dirty >= core.writer.dirty_max:
-                self.throttle()
-            bucket = core.named.get(name)
-            new_bucket = bucket is None
-            if bucket is None:
-                with core.errors:
-                    bucket = self._catalog.new(name)
-            txn = Txn(bucket, self._identity.next_writer(), core.hybrid, core.node, core.config.is_edge)
-            result = ops(txn)
-            txn.check()
-            if not txn.keys:
-                return result
-            if txn.first == 1 and not ignore_actor_limit:
-                self.check_actors(bucket)
-            record = self.commit(bucket, txn, new_bucket)
-        if wait and core.config.durability == "each":
-            core.wal.wait_durable(record)
-        return result
+        entry = core.requests.find(name, id, now_ms)
+        if entry is None or entry.digest != digest:
+            with core.errors:
+                raise forgotten(id) if entry is None else reused(name, id)
+        core.counters["requests_repeated"] += 1
+        return WriteOutcome(entry.actor, entry.seq, True, values.load(entry.result) if entry.result else None)
 
-    def commit(self, bucket: Bucket, txn: Txn, new_bucket: bool, request: list[Any] | None = None) -> int:
-        """Log and apply a transaction, with its idempotency entry if any. Return the record's number."""
+    def _log_id_only(self, entry: list[Any]) -> None:
         core = self._core
 
         def apply() -> None:
-            bucket.install_events(txn.actor, txn.first, events, keys, images, before, txn.records)
-            if request is not None:
-                core.dirty += core.requests.add(request, txn.actor, txn.next - 1)
-            if txn.on_commit is not None:
-                txn.on_commit(txn)
+            core.dirty += core.requests.add(entry, 0, 0)
 
-        try:
-            head = (record_types.WRITE,) if request is None else (record_types.ANSWER, request)
-            (keys, images, before), events = txn.columns(), txn.events()
-            if core.writer.guard is not None:
-                core.writer.guard(keys, images)
-                core.writer.guard(*records_rows(txn.records))
-            items = (*head, bucket.number, txn.actor, txn.next - 1)
-            data = record_types.payload_of(keys, images, *items, records=txn.records)
-            size = self._checked_size(txn, len(keys), len(data))
-            if new_bucket:
-                self._catalog.add(bucket)
-            if txn.actor != core.writer.own:
-                self._identity.claim_writer(txn.actor)
-            rows_before = bucket.active.row_count()
-            notification = (bucket, events if txn.records else keys, True) if core.on_change else None
-            record = core.wal.record(data, apply, notification)
-        except CrdtsyncError as error:
-            core.errors.count(error)
-            raise
-        core.add_dirty(bucket, size, bucket.active.row_count() - rows_before)
-        if txn.syncs:
-            core.wal.sync_under_lock()
-        return record
+        with core.errors:
+            core.wal.record(record_types.payload(record_types.ANSWER, entry, 0, 0, 0, []), apply)
 
     def _checked_size(self, txn: Txn, loose: int, logged: int) -> int:
         """Return the bytes that a WAL record would have without packing. Raises BatchTooLarge.

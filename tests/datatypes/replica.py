@@ -118,6 +118,9 @@ class Replica:
         found = sorted(row for row in self.rows.items() if row[0].startswith(prefix) and row[0] > after)
         return found[:limit]
 
+    def timed_scopes(self, prefix: bytes) -> list[bytes]:
+        return [rowkey[len(expiry.HEAD) :] for rowkey, _ in self.scan(expiry.HEAD + prefix, limit=1 << 60)]
+
     def put(self, rowkey: bytes, image: bytes) -> None:
         self.rows[rowkey] = image
 

@@ -165,3 +165,22 @@ def test_the_feed_reads_a_large_ledger_by_its_summary(crdtsync_node, monkeypatch
         stock.post("more", 5)
         assert (fields.next(30).value, records.next(30).value) == (3005, {"stock": 3005})
         assert [change.value for change in consumer.next(30)] == [{"stock": 3005}]
+
+
+@pytest.mark.parametrize("kind", ["pncounter", "flag", "lwwregister", "map"])
+def test_a_handle_does_not_keep_a_value_beyond_its_deadline(node, monkeypatch, kind):
+    node._maintenance.stop()
+    handle = getattr(node, kind)("k")
+    empty = handle.value
+    (
+        node.pncounter("k").increment(),
+        node.flag("k").enable(),
+        node.lwwregister("k").set(1),
+        node.map("k").update({"a": 1}),
+    )
+    node.expire("k", 100)
+    assert handle.value == handle.value != empty
+    hybrid = node.local.store.core.hybrid
+    later = hybrid.now_us() + 200_000_000
+    monkeypatch.setattr(hybrid, "now_us", lambda: later)
+    assert handle.value == empty

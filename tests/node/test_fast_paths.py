@@ -28,7 +28,6 @@ from crdtsync.errors import BatchTooLarge, Closed, CrdtsyncError, FieldTypeError
 from crdtsync.handles import records
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.local import LocalReplica
-from crdtsync.storage import txn
 from crdtsync.storage.bucket import Bucket as Rows
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, physical
@@ -36,7 +35,7 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.writes import LocalWrites
 from tests.lengths import cases
-from tests.node.declining import NO_RECORDS, NoDraft
+from tests.node.declining import NO_RECORDS, without_drafts
 from tests.platforms.marks import needs
 from tests.storage.helpers import NOW, check_invariants, open_store, open_store_on, publish, pull, rows_of
 
@@ -107,13 +106,13 @@ class Replica:
         self.kept: dict[tuple[tuple[str, ...], str], Any] = {}
         store.core.on_change.append(lambda name, keys, local: self.notified.append(list(keys)))
         if not fast:
-            self.bucket.writer = mock.Mock(**{"write.return_value": 0, "write_all.return_value": 0})
+            self.bucket.writer = mock.Mock(**{"write.return_value": 0})
 
     @contextmanager
     def kernels(self) -> Iterator[None]:
         with ExitStack() as patches:
             if not self.fast:
-                patches.enter_context(mock.patch.object(txn, "Draft", NoDraft))
+                patches.enter_context(without_drafts())
                 patches.enter_context(mock.patch.object(records, "FAST", NO_RECORDS))
             yield
 

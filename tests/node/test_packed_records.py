@@ -21,8 +21,7 @@ from crdtsync.config import ClusterSettings
 from crdtsync.errors import BatchTooLarge, RowDamaged, TableFailed
 from crdtsync.handles.batches import BatchScope
 from crdtsync.kernels import block_head
-from crdtsync.node import bucket as node_bucket
-from crdtsync.storage import txn
+from crdtsync.node import operations
 from crdtsync.storage.feed.changes import LogScan, read_objects
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
@@ -30,7 +29,7 @@ from crdtsync.storage.table.block_layout import stored_entries
 from crdtsync.storage.table.kv import Paging
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from tests.lengths import cases, first_few, long_seeds
-from tests.node.declining import NoDraft
+from tests.node.declining import without_drafts
 from tests.node.test_fast_paths import bucket_on, outcome
 from tests.storage.helpers import NOW, bucket_of, check_invariants, config, publish, pull, state_of
 
@@ -57,14 +56,14 @@ class Side:
         self.kept = {} if self.path else {"disk": disk, "maps": lambda: table}
         self.bucket = bucket_on(self.store)
         if self.path is None:
-            self.bucket.writer = mock.Mock(**{"write.return_value": 0, "write_all.return_value": 0})
+            self.bucket.writer = mock.Mock(**{"write.return_value": 0})
         self.bucket.flag("opened").enable()
 
     @contextmanager
     def active(self) -> Iterator[Side]:
         with ExitStack() as patches:
             if self.path is None:
-                patches.enter_context(mock.patch.object(txn, "Draft", NoDraft))
+                patches.enter_context(without_drafts())
             yield self
 
     def state(self) -> tuple[Any, ...]:
@@ -292,8 +291,7 @@ def flip_packed_entry(path: Path, rng: random.Random) -> list[bytes]:
 
 def run_history(seed: int, path: Path) -> Counter[str]:
     with ExitStack() as stack:
-        stack.enter_context(mock.patch.object(node_bucket, "PAGE_FROM", 2))
-        stack.enter_context(mock.patch("crdtsync.node.local.write_batch", return_value=None))  # small pages too
+        stack.enter_context(mock.patch.object(operations, "PAGE_FROM", 2))
         stack.enter_context(mock.patch.object(BatchScope, "__exit__", inspect.unwrap(BatchScope.__exit__)))
         if seed % 3 == 0:  # checkpoints in steps
             stack.enter_context(mock.patch.object(LmdbMap, "paging", Paging(4096, 4096, 8192, 4, 64)))

@@ -74,6 +74,17 @@ def test_a_key_that_was_deleted_or_replaced_gets_nothing_back(crdtsync_cluster, 
     assert healed(cluster, monkeypatch) == {"user": "bob"}
 
 
+def test_a_key_that_was_replaced_by_a_nested_record_gets_nothing_back(crdtsync_cluster, monkeypatch):
+    cluster, _, wrong = mistaken(crdtsync_cluster, monkeypatch, before_expiry=keep_only_registers)
+    wrong.map("cart").replace({"user": {"name": "bob"}})
+    assert healed(cluster, monkeypatch) == {"user": {"name": "bob"}}
+
+
+def keep_only_registers(cart):
+    for field in ("items", "paid", "count"):
+        cart.remove(field)
+
+
 def test_a_deadline_that_the_writer_has_shortened_ends_the_key(crdtsync_cluster, monkeypatch):
     cluster, _, wrong = mistaken(crdtsync_cluster, monkeypatch, "fast clock")
     monkeypatch.undo()

@@ -14,6 +14,7 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.datatypes import expiry
+from crdtsync.kernels import row_latest
 from crdtsync.node.reaper import Reaper
 from crdtsync.redis import keyspace, transaction
 from crdtsync.redis._native import Shortcuts
@@ -75,13 +76,20 @@ def draw(chance, forms):
     return [name, *(chance.choice(pools.get(chance.choice(word.split("|")), [word])) for word in words)]
 
 
+def register_in(bucket, scope):
+    """Return the timestamp and the checksum by which a deadline knows the write in a scope's register."""
+    image = bucket.get(scope + b"l")
+    stamp, _, _, payload, original = (0, 0, 0, None, 0) if image is None else row_latest(image)
+    return (0, -1) if payload is None else (original or stamp, zlib.crc32(payload))
+
+
 def deadlines(node):
     """Return each deadline, to some days, and whether it has the stamp and the checksum of its register."""
     bucket, found = node.local.store.buckets.get("default"), {}
     with node.local.store.lock:
         for scope, deadline in (item for scopes in bucket.expiring.values() for item in scopes.items()):
             if (left := deadline.due / 1e6 - time.time()) > 1:
-                is_current = expiry._register_in(bucket.get, scope) == (deadline.stamp, deadline.checksum)
+                is_current = register_in(bucket, scope) == (deadline.stamp, deadline.checksum)
                 found[scope] = round(left, -5), deadline.node == expiry.BOUND + node.name, is_current
     return found
 

@@ -10,7 +10,7 @@ import pytest
 
 import crdtsync
 from crdtsync.datatypes.registry import VERBS, everything_under
-from crdtsync.service.read import QUICK_QUERIES, QUICK_ROWS
+from crdtsync.service.read import QUICK_QUERIES, VALUE_ROWS
 from crdtsync.service.values import make_value
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.service.caller import Caller, Refused, add, operation, place, value
@@ -64,6 +64,7 @@ def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: 
         *(operation("lwwregister.assign", "r", field, argument=1) for field in "abc"),
         operation("map.delete_field", "r", argument="a"),
         operation("map.retain", "r", arguments=["b"]),
+        operation("map.require_plain", "r"),
         operation("map.ensure", "r", "e"),
         *(
             each
@@ -300,11 +301,11 @@ def test_restart_keeps_the_store_id_and_changes_the_instance(tmp_path: Path) -> 
 def test_many_queries_are_answered_in_one_pass(
     node: crdtsync.Node, caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node.orset("large").update(range(QUICK_ROWS + 1))
+    node.orset("large").update(range(VALUE_ROWS + 1))
     keys, read, real = [*map(str, range(QUICK_QUERIES)), "large"], [], crdtsync.Bucket.rows
     monkeypatch.setattr(
         crdtsync.Bucket, "rows", lambda self, at, *limit: read.append(at.name) or real(self, at, *limit)
     )
     answers = caller.read(*(pb.Query(place=place("orset", key), value=True) for key in keys))
-    assert len(answers[-1].value.set.values) == QUICK_ROWS + 1
+    assert len(answers[-1].value.set.values) == VALUE_ROWS + 1
     assert [name for name in read if name in keys] == keys

@@ -84,7 +84,7 @@ def write_history(store: Store, other: Store) -> None:
 
 def write_once(store: Store, bucket: str, request: str, ops: Callable[[Txn], object]) -> None:
     """Write with an idempotency key."""
-    store.idempotency.transact_once(bucket, Request(request, request[:DIGEST_BYTES].encode()), ops)
+    store.writes.transact_once(bucket, Request(request, request[:DIGEST_BYTES].encode()), ops)
 
 
 def write_record(txn: Txn) -> None:

@@ -76,9 +76,9 @@ def test_bulk_read_of_a_corrupt_row_raises() -> None:
 def test_cache_put_many_respects_the_size_limit() -> None:
     cache = Cache(10 * (ROW_OVERHEAD + 3))
     cache.put_many({b"a": b"11", b"b": None})
-    assert (cache.get(b"a", b""), cache.get(b"b", b""), cache.size) == (b"11", None, 2 * ROW_OVERHEAD + 4)
+    assert (cache.generations[0], cache.size) == ({b"a": b"11", b"b": None}, 2 * ROW_OVERHEAD + 4)
     cache.put_many({b"%d" % number: b"22" for number in range(6)})
     assert len(cache) == 2, "a batch larger than a cache generation is not cached"
     cache.put_many({b"%d" % number: b"22" for number in range(5)})
-    assert (len(cache), cache.get(b"a", b"")) == (7, b"11"), "the older generation is still there"
+    assert (len(cache), cache.generations[1][b"a"]) == (7, b"11"), "the older generation is still there"
     assert cache.size <= cache.bytes_max + ROW_OVERHEAD + 3

@@ -13,7 +13,7 @@ import pytest
 
 from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.errors import BatchMisuse, BatchTooLarge, JournalFailed, Overloaded, StoreDamaged, TableFailed
-from crdtsync.storage.idempotency_table import DIGEST_BYTES, OVERHEAD, Request, WriteOutcome
+from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request, WriteOutcome
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import REQUESTS, encode_meta
@@ -37,11 +37,13 @@ from tests.storage.helpers import (
 
 Ops = Callable[[Txn], object]
 
+OVERHEAD = 200  # bytes that an id counts for, beyond its text
+
 
 def write_once(
     store: Store, id: str, ops: Ops | None = None, bucket: str = "default", digest: bytes = b"same ops"
 ) -> WriteOutcome:
-    return store.idempotency.transact_once(bucket, Request(id, digest), ops or (lambda txn: increment(txn, "c")))
+    return store.writes.transact_once(bucket, Request(id, digest), ops or (lambda txn: increment(txn, "c")))
 
 
 def count(store: Store, bucket: str = "default") -> int:

@@ -46,7 +46,7 @@ def write(store: Store, turn: int) -> None:
 
     for name in NAMES:
         store.transact(name, ops)
-    store.idempotency.transact_once("a", Request(f"id{turn}", b"12345678"), lambda txn: increment(txn, "c"))
+    store.writes.transact_once("a", Request(f"id{turn}", b"12345678"), lambda txn: increment(txn, "c"))
     store.staging.add("a", {}, None, b"x")
     store.staging.drop("a")
 

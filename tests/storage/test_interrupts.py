@@ -159,7 +159,7 @@ def write_in_several_segments(store: Store) -> object:
 
 
 def idempotent_write(store: Store) -> object:
-    return store.idempotency.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
+    return store.writes.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
 
 
 @pytest.mark.long
@@ -332,7 +332,7 @@ def sync(store: Store) -> None:
 
 
 def request(store: Store) -> object:
-    return store.idempotency.transact_once(
+    return store.writes.transact_once(
         "default", Request("of the handler", b"same ops"), lambda txn: add(txn, "h", "asked")
     )
 

@@ -223,7 +223,7 @@ class World:
             known = (bucket, id) in after
             after[bucket, id] = True
             request = Request(id, bytes(DIGEST_BYTES))
-            answer = self.store.idempotency.transact_once(bucket, request, lambda txn: self.operate(txn, bucket, after))
+            answer = self.store.writes.transact_once(bucket, request, lambda txn: self.operate(txn, bucket, after))
             assert answer.repeated == known
 
     def operate(self, txn: Txn, bucket: str, after: Contents) -> None:

@@ -19,7 +19,7 @@ def add_batch(layer: Memtable, events: dict[int, list[bytes]], actor: int, count
     keys = [b"%d %d\0f" % (actor, seq) for seq in range(first, first + count)]
     events[actor] += keys
     if actor == OWN:
-        layer.note_events(actor, first, keys)
+        layer.runs.append((actor, first, keys))
     else:
         images: list[bytes | None] = [presence_add(None, actor, seq) for seq in range(first, first + count)]
         layer.add_rows(keys, images, [None] * count, Cache(1 << 20).objects)

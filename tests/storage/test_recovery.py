@@ -51,7 +51,7 @@ def write_wal(synced: bool, count: int = 6) -> tuple[MemoryDisk, MemoryMap, list
             batch(store, rng)
         else:  # the first of these changes no row
             request = Request(f"request-{turn}", bytes(DIGEST_BYTES))
-            store.idempotency.transact_once("default", request, lambda txn, turn=turn: turn and add(txn, "once", turn))
+            store.writes.transact_once("default", request, lambda txn, turn=turn: turn and add(txn, "once", turn))
         if synced:
             store.flush()
         states.append(full_state_of(store))

@@ -34,8 +34,8 @@ from crdtsync.transport.pb import data_pb2 as pb
 IDEMPOTENT = frozenset(
     ("gset.add", "gset.update", "orset.add", "orset.update", "orset.discard", "lwwregister.set", "lwwregister.clear",
      "mvregister.set", "mvregister.resolve", "mvregister.clear", "flag.enable", "flag.disable", "lwwregister.assign",
-     "map.ensure", "map.retain", "rankedregister.set", "maxregister.set", "minregister.set", "fwwregister.set",
-     "ledger.post", "sortedset.add", "sortedset.discard", "expire", "unlocked")
+     "map.ensure", "map.retain", "map.require_plain", "rankedregister.set", "maxregister.set", "minregister.set",
+     "fwwregister.set", "ledger.post", "sortedset.add", "sortedset.discard", "expire", "unlocked")
 )  # fmt: skip
 QUERIES_MAX = 1000  # queries per call
 PAGE_ITEMS = 1000  # keys or objects that a listing fetches at a time

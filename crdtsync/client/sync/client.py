@@ -23,7 +23,6 @@ from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo, ConsumerOptions
-from crdtsync.handles.maps import H
 from crdtsync.handles.progress import SyncProgress
 from crdtsync.query.live import Live
 from crdtsync.query.request import Parameters
@@ -62,6 +61,7 @@ class Client(TypedAccessors, BulkCalls):
             raise
         self._buckets: dict[str, RemoteBucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
+        self._object = self._default._object
 
     def _connection(self, caller: Caller) -> Connection:
         if caller.nodes.directory:
@@ -106,9 +106,6 @@ class Client(TypedAccessors, BulkCalls):
     def buckets(self) -> list[str]:
         """Return the sorted names of the buckets that have been written to."""
         return self._conn.run(spanning.buckets(self._caller))
-
-    def _object(self, kind: type[H], name: str, /) -> H:
-        return self._default._object(kind, name)
 
     @property
     def _bulk(self) -> RemoteBucket:

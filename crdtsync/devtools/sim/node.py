@@ -457,7 +457,7 @@ class SimNode:
                     self.store.transact(bucket, ops)
                     done = Written(len(changes), None)
                 else:
-                    done = Written(len(changes), self.store.idempotency.transact_once(bucket, request, ops))
+                    done = Written(len(changes), self.store.writes.transact_once(bucket, request, ops))
             except SimCrash:
                 self.cluster.checkers.in_doubt(self.replica, bucket, changes)
                 if request is not None and changes:

@@ -127,10 +127,10 @@ class DatedWrite:
         elif verb is ledger.COUNT:
             verb = verb._replace(run=self._count)
         before = self._txn.get(place.prefix) if verb is RECORDS.assign else None
-        runner.run(self._txn, verb, place, argument)
+        runner.run(verb, place, argument, self._txn)
         if before is not None and not row_dead(before) and self._txn.get(place.prefix) == before:
             # The field has the value already. It needs the time too, or an edit from in between would replace it.
-            runner.run(self._txn, lwwregister.SET._replace(replaces=False), place, argument)
+            runner.run(lwwregister.SET._replace(replaces=False), place, argument, self._txn)
         if verb is pncounter.ADD:
             self.steps.append(Step(place.prefix, argument, self._dated.seq))
         return True

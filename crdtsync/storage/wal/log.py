@@ -15,7 +15,7 @@ from typing import Any
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.config import Config
 from crdtsync.errors import Closed, CrdtsyncError
-from crdtsync.kernels import Signal, SyncQueue, Writer
+from crdtsync.kernels import Signal, SyncQueue, Writer, ensure_stack_headroom
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.error_counter import ErrorCounter, log
 from crdtsync.storage.util.forks import Forks, check_fork
@@ -140,7 +140,7 @@ class WriteAheadLog:
         before, wake = journal.last, True
         if received and len(data) <= RECEIVED_BYTES:
             self.has_received, wake = True, not self.is_polled
-        _ensure_stack_headroom(FRAMES)
+        ensure_stack_headroom(FRAMES)
         try:
             record = journal.append(data, wake)
             apply()
@@ -305,9 +305,3 @@ class WriteAheadLog:
             segment = journal.make_spare()
             with self.lock:
                 journal.adopt(segment)
-
-
-def _ensure_stack_headroom(frames: int) -> None:
-    """Raise RecursionError now, before anything is written, if `frames` more nested calls would."""
-    if frames:
-        _ensure_stack_headroom(frames - 1)

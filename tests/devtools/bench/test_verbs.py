@@ -65,6 +65,7 @@ def test_every_operation_of_the_http_api_has_a_row() -> None:
     posted = {name for row in table.STORE for name in re.findall(r"post\(k, '([\w.]+)'", row.http)}
     steps_of_other_calls = {
         "delete", "delete_step", "increment", "locked", "lwwregister.assign", "map.ensure", "map.retain", "require",
+        "map.require_plain",
         "unchanged", "unlock", "unlocked",
     }  # fmt: skip
     imports = {name for name in VERBS if name.endswith(".load")}

@@ -15,7 +15,6 @@ from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.plan import Plan, basic, draw
 from crdtsync.devtools.sim.stock import StockAudit
 from crdtsync.replication.gc import GarbageCollector
-from crdtsync.rows.txn import siblings
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.sync.leftovers import Leftovers
 from crdtsync.storage.txn import Txn
@@ -57,14 +56,12 @@ def release_without_giving_back(patch: Patch) -> None:
 
 
 def stamp_expiry_by_the_wall_clock(patch: Patch) -> None:
-    patch.setattr(expiry._ExpiryTxn, "stamp", lambda self, after: self._txn.stamp(after))
+    compiled = expiry.ExpiryTxn
+    patch.setattr(expiry, "ExpiryTxn", lambda txn, writing: compiled(txn, writing=True))
 
 
 def expire_by_the_earliest_deadline(patch: Patch) -> None:
-    def earliest(image: bytes | None) -> Any:
-        return min((expiry.Deadline(*payload) for payload in siblings(image)), default=None)
-
-    patch.setattr(expiry, "deadline_of", earliest)
+    patch.setattr(expiry.Deadline, "__gt__", expiry.Deadline.__lt__)
 
 
 def remove_at_the_deadline(patch: Patch) -> None:
