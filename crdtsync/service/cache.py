@@ -8,8 +8,8 @@ from msgspec import DecodeError, msgpack
 
 from crdtsync.access import RESERVED_BUCKETS
 from crdtsync.errors import BadRequest, JournalFailed, NotDurable
-from crdtsync.handles.cache_calls import READS, Add, AnyCall, CacheCall, DeleteMatching, Set
-from crdtsync.service.workers import INLINE_BYTES, Workers
+from crdtsync.handles.cache_calls import READS, AnyCall, CacheCall
+from crdtsync.service.workers import Workers
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
@@ -29,11 +29,9 @@ class CacheMethod:
         self.handler = calls.unary(NAME, self._answer)
 
     def at_once(self, may_write: bool, data: bytes) -> bytes | None:
-        """Answer a call if it is little work. See `local.at_once`."""
+        """Answer a call. A long one holds the store's lock on any thread. See `local.at_once`."""
         call = _read(data)
-        if type(call) not in READS and (not may_write or type(call) is DeleteMatching):
-            return None
-        if len(data) > INLINE_BYTES and not (type(call) is Add or (type(call) is Set and len(call.values) == 1)):
+        if type(call) not in READS and not may_write:
             return None
         return msgpack.encode(self._node.caches.answer(call))
 

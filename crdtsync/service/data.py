@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.access import ANONYMOUS, READ, RESERVED_BUCKETS, VIEW_CLUSTER, WRITE, Principal
+from crdtsync.access.policy import EVERYTHING
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.membership.placement import PARTITION
@@ -14,7 +15,7 @@ from crdtsync.service.apply_stream import ApplyStream
 from crdtsync.service.consumers import Consumers, FeedOperations
 from crdtsync.service.directory import endpoints
 from crdtsync.service.gate import Gate
-from crdtsync.service.interceptor import Interceptor, write
+from crdtsync.service.interceptor import Interceptor, read, write
 from crdtsync.service.places import Places
 from crdtsync.service.read import QueryRunner
 from crdtsync.service.scan import Scan
@@ -154,11 +155,23 @@ class Data:
             await self._tokens.wait_for(request.after, context)
         bucket = self._node.bucket(request.bucket or DEFAULT_BUCKET)
         listing = Scan(bucket, request, self._config, self._gate.readable(context, bucket.name, request.prefix))
+        is_first = True
         while not listing.ended:
             listing.scope = self._gate.readable(context, bucket.name, request.prefix)
             if self._calls.stopping:
                 raise Unavailable("The server is stopping.", hint="Resume at another node from the last cursor.")
-            await write(context, await self._workers.run(listing.page))
+            page = await self._workers.run_short(listing.page_if_short) if is_first else None
+            await write(context, await self._workers.run(listing.page) if page is None else page)
+            is_first = False
+
+    def scan_at_once(self, data: bytes) -> bytes | None:
+        """Return the only page of a short scan. See `local.at_once`."""
+        request = read(pb.ScanRequest, data)
+        if request.after or request.bucket in RESERVED_BUCKETS or request.instance not in (0, self._calls.instance):
+            return None
+        listing = Scan(self._node.bucket(request.bucket or DEFAULT_BUCKET), request, self._config, EVERYTHING)
+        page = listing.page_if_short()
+        return page if listing.ended else None
 
     async def sql(self, data: bytes, context: Any) -> bytes:
         """Run a SQL query."""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import chain
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from crdtsync.access import RESERVED_BUCKETS
@@ -12,7 +13,6 @@ from crdtsync.errors import BadRequest, BucketNotHeld, CrdtsyncError, InvalidTok
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.kernels import field_pack, rows_elements, rows_live, rows_size
 from crdtsync.rows.keys import ROW_KEY_MAX, Place, after_name
-from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, TEXT, RowEncoder
 from crdtsync.service.interceptor import Interceptor, read
 from crdtsync.service.values import at
@@ -28,7 +28,9 @@ if TYPE_CHECKING:
 
 SETS = (BY_NAME["gset"].code, BY_NAME["orset"].code)
 MAP = BY_NAME["map"].code
-QUICK_ROWS = 256  # rows that a query may read, or a removal may write, without a worker thread
+QUICK_ROWS = 256  # rows that a scan may list, or a removal may write, without a worker thread
+VALUE_ROWS = 1024  # the same for the rows of one value, which the kernels encode
+QUICK_SLICES = 2  # and for the slices of rows in which to find a page of entries
 FIRST_ROWS = 16  # in which to look for a live one
 QUICK_QUERIES = 16  # queries per request that may run without a worker thread
 # Field tags of data.proto: (number << 3) | wire type.
@@ -106,8 +108,8 @@ class QueryRunner:
             bucket.lock(key, lock.owner, [])
 
     def _value(self, bucket: Bucket, place: Place, encoder: RowEncoder, quick: bool) -> bytes:
-        rows = bucket.rows(place, QUICK_ROWS + 1 if quick else None)
-        if quick and len(rows) > QUICK_ROWS:
+        rows = bucket.rows(place, VALUE_ROWS + 1 if quick else None)
+        if quick and len(rows) > VALUE_ROWS:
             raise TooManyRows
         if (size := rows_size(rows)) > self._config.message_bytes_max:
             raise ValueTooLarge(
@@ -132,9 +134,10 @@ class QueryRunner:
             raise BadRequest(f"{what} is false; it is always true.")
         if what != "view":
             return self._about_entries(bucket, query, what, encoder, quick)
-        if quick and query.view == "dump":
+        place = self._places.any(query.place)
+        if quick and query.view == "dump" and bucket.slice(place.prefix, b"", QUICK_ROWS)[1]:
             raise TooManyRows
-        return field_pack(VALUE, encoder.of(bucket.view(self._places.any(query.place), query.view)))
+        return field_pack(VALUE, encoder.of(bucket.view(place, query.view)))
 
     def _about_entries(self, bucket: Bucket, query: pb.Query, what: str, encoder: RowEncoder, quick: bool) -> bytes:
         """Answer a query about the elements of a set, or the fields of a map."""
@@ -145,26 +148,31 @@ class QueryRunner:
             raise BadRequest(f"{what} needs a gset or an orset.")
         if what == "contains":
             return TRUTHS[bucket.contains(place, self._operations.element(query.contains, "contains"))]
-        if quick and self._node.local.count_rows(bucket.name, place, QUICK_ROWS + 1) > QUICK_ROWS:
-            raise TooManyRows
         if what == "elements":
-            return field_pack(ELEMENTS, self._page(bucket, place, query.elements, encoder))
+            return field_pack(ELEMENTS, self._page(bucket, place, query.elements, encoder, quick))
         if what == "fields":
-            return pb.Result(fields=pb.Names(names=bucket.fields(place))).SerializeToString()
-        return pb.Result(count=bucket.count(place)).SerializeToString()
+            names = [name.decode() for some in _entries(bucket, place, b"", quick) for name in some]
+            return pb.Result(fields=pb.Names(names=names)).SerializeToString()
+        if (count := bucket.count_if_quick(place) if quick else bucket.count(place)) is None:
+            raise TooManyRows
+        return pb.Result(count=count).SerializeToString()
 
-    def _page(self, bucket: Bucket, place: Place, page: pb.Page, encoder: RowEncoder) -> bytes:
+    def _page(self, bucket: Bucket, place: Place, page: pb.Page, encoder: RowEncoder, quick: bool) -> bytes:
         """Return a page of a set's elements or a map's field names. Its cursor points after the last entry."""
         if len(page.after) > ROW_KEY_MAX:
             raise InvalidToken("A cursor of elements is longer than an element may be.")
         start, is_map, limit = place.prefix + page.after if page.after else b"", place.code == MAP, page.limit
         found, room, cursor = list[bytes](), self._config.page_bytes, b""
-        for entry in _names(bucket, place, start) if is_map else _elements(bucket, place, start):
-            if room <= 0 or 0 < limit <= len(found):
+        for entries in _entries(bucket, place, start, quick):
+            sizes = list(accumulate(map(len, entries), initial=0))
+            # The page ends with the entry that fills it. A name counts one more byte, since it may be empty.
+            count = bisect_left(range(len(entries)), room, key=lambda at: sizes[at] + at * is_map)
+            count = min(count, limit - len(found)) if limit else count
+            found += entries[:count]
+            room -= sizes[count] + count * is_map
+            if count < len(entries):
                 cursor = field_pack(CURSOR, after_name(found[-1]) if is_map else found[-1])
                 break
-            found.append(entry)
-            room -= len(entry) + is_map
         if is_map:
             return b"".join([field_pack(EACH, field_pack(TEXT, name)) for name in found]) + cursor
         return encoder.values(found) + cursor
@@ -177,27 +185,24 @@ def _too_large(count: int) -> ValueTooLarge:
     )
 
 
-def _few_rows(bucket: Bucket, place: Place) -> list[Row]:
-    """Return an object's rows, or raise `TooManyRows`."""
-    rows = bucket.rows(place, QUICK_ROWS + 1)
-    if len(rows) > QUICK_ROWS:
-        raise TooManyRows
-    return rows
-
-
 def _exists(bucket: Bucket, place: Place, quick: bool) -> bool:
     if not quick:
         return bucket.exists(place)
-    rows = bucket.rows(place, FIRST_ROWS)
-    return bool(rows_live(rows) or (len(rows) >= FIRST_ROWS and rows_live(_few_rows(bucket, place))))
+    for limit in (FIRST_ROWS, QUICK_ROWS):
+        rows, more = bucket.slice(place.prefix, b"", limit)
+        if (is_live := bool(rows_live(rows))) or not more:
+            return is_live
+    raise TooManyRows
 
 
-def _names(bucket: Bucket, place: Place, start: bytes) -> Iterator[bytes]:
-    """Yield the names of a map's fields from `start` on."""
+def _entries(bucket: Bucket, place: Place, start: bytes, quick: bool) -> Iterator[list[bytes]]:
+    """Yield slices of a map's field names, or of a set's canonical elements, from `start` on."""
     skip = len(place.prefix)
-    return (name[skip:] for name in bucket.names(place.prefix, start, skip))
-
-
-def _elements(bucket: Bucket, place: Place, start: bytes) -> Iterator[bytes]:
-    """Yield the canonical bytes of a set's elements from `start` on."""
-    return chain.from_iterable(rows_elements(rows, len(place.prefix)) for rows in bucket.slices(place.prefix, start))
+    if place.code == MAP:
+        slices = ([name[skip:] for name in names] for names in bucket.name_slices(place.prefix, start, skip))
+    else:
+        slices = (rows_elements(rows, skip) for rows in bucket.slices(place.prefix, start))
+    for number, entries in enumerate(slices):
+        if quick and number == QUICK_SLICES:
+            raise TooManyRows
+        yield entries

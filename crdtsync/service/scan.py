@@ -19,6 +19,7 @@ from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
 from crdtsync.service.places import code_of
+from crdtsync.service.read import QUICK_ROWS
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ class Scan:
         self._bucket, self._config = bucket, config
         self._encoder = PACKED if request.packed else PLAIN
         self._left = request.limit or math.inf  # items still to return
-        keys.check_prefix(request.prefix)
+        self._prefix = keys.check_prefix(request.prefix)
         prefixes, after = [each.encode() for each in scope.within(request.prefix)], read_cursor(request.cursor)
         code = code_of(request.type) if request.type else b""
         start, stop = keys.check_range(request.start, request.stop)
@@ -59,6 +60,11 @@ class Scan:
             listings = [self._items(bucket, prefix, code, request.keys_only) for prefix in prefixes]
         self._found = chain.from_iterable(listings)
         self.ended = False
+
+    def page_if_short(self) -> bytes | None:
+        """Like `page`, but return None if the prefix has too many rows for a thread that others wait for."""
+        _, has_more = self._bucket.slice(self._prefix, b"", QUICK_ROWS)
+        return None if has_more else self.page()
 
     def page(self) -> bytes:
         """Return the next ScanResponse, of about `page_bytes`. It has no items at the end."""

@@ -135,6 +135,7 @@ class Server:
             attempts = {
                 "Apply": attempt("Data.Apply", self._data.applier.at_once, writes=True),
                 "Read": attempt("Data.Read", self._data.queries.at_once, writes=False),
+                "Scan": attempt("Data.Scan", self._data.scan_at_once, writes=False, streams=True),
                 cache_calls.METHOD: attempt(CACHE, partial(cache.at_once, True), writes=True),
                 cache_calls.READ_METHOD: attempt(CACHE, partial(cache.at_once, False), writes=False),
             }

@@ -22,8 +22,10 @@ class Pattern(NamedTuple):
 def compile_glob(pattern: bytes) -> Pattern:
     """Compile a pattern. Any bytes are one."""
     tokens = list(_TOKEN.finditer(pattern))
+    literal = list(takewhile(lambda token: token[2] is None and token[4] not in (b"*", b"?"), tokens))
+    start = b"".join(token[3] or token[4] for token in literal)
     parts = [b""]  # between the stars
-    for token in tokens:
+    for token in tokens[len(literal) :]:
         if token[4] == b"*":
             parts.append(b"")
         elif token[2] is not None:
@@ -33,8 +35,8 @@ def compile_glob(pattern: bytes) -> Pattern:
     # The first match of an inner part is as good as any, and trying others would take exponential time.
     inner = b"".join(b"(?>.*?%b)" % part for part in parts[1:-1])
     expression = parts[0] + inner + (b".*" + parts[-1] if len(parts) > 1 else b"")
-    literal = takewhile(lambda token: token[2] is None and token[4] not in (b"*", b"?"), tokens)
-    return Pattern(re.compile(expression, re.DOTALL).fullmatch, b"".join(token[3] or token[4] for token in literal))
+    rest = re.compile(expression, re.DOTALL).fullmatch  # patterns mostly differ only in their start, and share this
+    return Pattern(lambda text: rest(text, len(start)) if text.startswith(start) else None, start)
 
 
 def escape_glob(text: bytes) -> bytes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from unittest import mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from crdtsync.client.core.retry import Call
 from crdtsync.errors import Denied, FieldTypeError, InvalidKey
 from crdtsync.rows import keys
 from crdtsync.service.local.listener import LocalListener
-from crdtsync.service.read import QUICK_ROWS
+from crdtsync.service.read import QUICK_ROWS, VALUE_ROWS
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.system.integration.waiting import until
 
@@ -36,16 +37,41 @@ def served(tmp_path):
     lambda client: client.pncounter("requests").add(-1),
     lambda client: client.map("user").replace({"name": "Ann", "address": {"town": "Ayr"}}),
     lambda client: (client.orset("tags").update("abc"), len(client.orset("tags")), client.delete("tags")),
+    lambda client: (client.set_many(["k1", "k2"], [1, 2]), list(client.items("k")), client.delete_prefix("k")),
+    lambda client: (client.ledger("stock").post("sale", -1), client.ledger("stock").entries),
 ])  # fmt: skip
 def test_an_everyday_call_needs_no_handler(served, call):
     _, client, handled = served
     until(lambda: not (handled.clear(), call(client), handled)[2])  # another thread may have the store's lock
 
 
+def test_a_large_set_is_counted_and_listed_without_a_handler(served):
+    node, client, handled = served
+    node.orset("ids").update(range(3000))
+    until(lambda: (handled.clear(), len(client.orset("ids")), handled[:]) == (None, 3000, []))
+    until(lambda: (handled.clear(), set(client.orset("ids")), handled[:]) == (None, set(range(3000)), []))
+
+
+def test_a_long_scan_does_not_hold_up_other_connections(served):
+    node, client, handled = served
+    keys = [f"k{number:04}" for number in range(QUICK_ROWS + 1)]
+    node.set_many(keys, keys)
+    assert (list(client.keys("k")), handled) == (keys, ["Data.Scan"])
+
+
+@pytest.mark.parametrize("record", [{"name": "Ann", "age": 3}, {"name": "Ann", "address": {"town": "Ayr"}}])
+def test_replacing_plain_values_is_one_round_trip(served, record):
+    _, client, _ = served
+    client.map("user").update({"name": "Bo", "old": 1, "address": {"street": "Main"}})
+    with mock.patch.object(client._conn, "_exchange", wraps=client._conn._exchange) as exchange:
+        client.map("user").replace(record)
+    assert (exchange.call_count, client.get("user")) == (1, record)
+
+
 def test_a_large_object_does_not_hold_up_other_connections(served):
     node, client, handled = served
-    node.orset("large").update(range(QUICK_ROWS + 1))
-    assert client.orset("large").value == set(range(QUICK_ROWS + 1))
+    node.orset("large").update(range(VALUE_ROWS + 1))
+    assert client.orset("large").value == set(range(VALUE_ROWS + 1))
     client.delete("large")
     assert handled == ["Data.Read", "Data.Apply"] and "large" not in node
 

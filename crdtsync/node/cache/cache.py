@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from inspect import GEN_RUNNING, getgeneratorstate
 from itertools import chain
 from typing import TYPE_CHECKING, Any
@@ -15,7 +17,7 @@ from crdtsync.errors import CrdtsyncError, StartingOver, ValueTooLarge
 from crdtsync.handles import cache_calls as calls
 from crdtsync.handles.base import Operation
 from crdtsync.handles.key_calls import expiry_of
-from crdtsync.kernels import row_dead
+from crdtsync.kernels import rows_names
 from crdtsync.node.cache.entries import REGISTER, Entries, Entry, log_out, remove
 from crdtsync.node.cache.eviction import Eviction
 from crdtsync.node.cache.marks import Marks
@@ -195,16 +197,19 @@ class Cache:
         entries, now_us = self._entries, self._entries.clock.now_us()
         existed = sum(self._valid(each.key, now_us) is not None for each in call.invalidations)
 
-        def invalidate(txn: Txn, wanted: calls.Invalidation) -> None:
-            scope, stamp = entries.scope_of(wanted.key), entries.present_stamp(txn)
-            entry = entries.find(scope) if wanted.age else None
-            if wanted.is_logout:
-                log_out(txn, scope)
-            elif entry and written_ms(entry.stamp) > ms_of_stamp(stamp) - 1000 * wanted.age:
-                return
-            remove(txn, scope, stamp)
+        def invalidate(batch: Sequence[calls.Invalidation], txn: Txn) -> None:
+            stamp = entries.present_stamp(txn)
+            for wanted in batch:
+                scope = entries.scope_of(wanted.key)
+                entry = entries.find(scope) if wanted.age else None
+                if wanted.is_logout:
+                    log_out(txn, scope)
+                elif entry and written_ms(entry.stamp) > ms_of_stamp(stamp) - 1000 * wanted.age:
+                    continue
+                remove(txn, scope, stamp)
 
-        entries.change_each(call.invalidations, invalidate)
+        for batch in entries.batches(call.invalidations):
+            entries.change(partial(invalidate, batch))
         return existed
 
     def delete_matching(self, call: calls.DeleteMatching) -> tuple[int, bytes | None]:
@@ -225,7 +230,7 @@ class Cache:
         for prefix in ranges_of(call.pattern):
             if call.cursor <= prefix or call.cursor.startswith(prefix):
                 rows, cursor = entries.page(prefix, call.cursor)
-                scopes = {rowkey[: rowkey.index(0) + 1] for rowkey, image in rows if not row_dead(image)}
+                scopes = [name + b"\0" for name in rows_names(rows, 0)]
                 matching = [each for each in scopes if (key := entries.key_of(each)) is None or matches(key)]
                 entries.change_each(matching, invalidate)
                 if cursor is not None:

@@ -69,7 +69,7 @@ class Marks:
         while len(marks) > 1 and sum(map(len, marks)) + MARK_BYTES * len(marks) > self._bytes_max:
             self._widen(marks)
         if marks:
-            put_value(txn, ROWKEY, values.encode(sorted(marks.items())))
+            put_value(txn, ROWKEY, values.encode(sorted(map(list, marks.items()))))
         else:
             remove_if_live(txn, ROWKEY)
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from crdtsync.service.workers import SPLIT_BYTES
-from crdtsync.sharing.frames import END, ERROR, HEAD, frame
+from crdtsync.sharing.frames import END, ERROR, HEAD, MESSAGE, frame
 
 if TYPE_CHECKING:
     from crdtsync.access.registry import Registry
@@ -20,9 +20,10 @@ Attempt = Callable[[bytes], bytes | None]  # answers a request, or returns None 
 
 
 def at_once(
-    local: LocalReplica, calls: Interceptor, registry: Registry, name: str, answer: Attempt, writes: bool
-) -> Attempt:
-    """Wrap `answer`, which gets the store's lock and returns a response. The result returns the call's last frame."""
+    local: LocalReplica, calls: Interceptor, registry: Registry, name: str, answer: Attempt, writes: bool,
+    streams: bool = False,
+) -> Attempt:  # fmt: skip
+    """Wrap `answer`, which gets the store's lock and returns the only response. The result returns its frames."""
     stats, lock, writer = calls.stats_by_method[name], local.store.lock, local.store.core.writer
     always_sync = local.config.durability == "each"
 
@@ -33,7 +34,7 @@ def at_once(
         try:
             if (response := answer(request)) is None:
                 return None
-            last = HEAD.pack(len(response), END) + response
+            last = frame(MESSAGE, response) + frame(END) if streams else HEAD.pack(len(response), END) + response
         except Exception as error:
             stats.errors += 1
             last = frame(ERROR, calls.record_error(error).SerializeToString())
