@@ -128,7 +128,7 @@ BUGS: tuple[Any, ...] = (
         expire_by_the_earliest_deadline,
         mostly_extended,
         30,
-        "expiry: .* before its deadline|index",
+        "expiry: .* (before its deadline|lost its deadline)",
         marks=pytest.mark.long,
     ),
     (remove_at_the_deadline, draw, 15, "expiry: .* had renewed in time"),

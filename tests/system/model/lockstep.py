@@ -18,7 +18,6 @@ from crdtsync.errors import RowDamaged
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.replica import Incoming, Replica
 from crdtsync.rows import values
-from crdtsync.storage.cache import Cache
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, physical
 from tests.replication.deltas import open_transfer
@@ -321,7 +320,7 @@ class LockstepNode(LockstepVoting, Node):
         at, table = physical(bucket.number, rowkey), self.device.map.database(ROWS)
         table[at] = table[at][:-1] + bytes([table[at][-1] ^ 1])
         self.store.core.renew_reader()
-        bucket.cache = Cache(self.config.cache_bytes_max)
+        bucket.cache.clear()
         with pytest.raises(RowDamaged):
             bucket.get(rowkey)
         super().damage(key)
