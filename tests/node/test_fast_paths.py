@@ -205,7 +205,7 @@ def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:
         store = open_store_on(disk, MemoryMap(), segment_bytes=1 << 24)
         replica, record = Replica(store, fast), {str(number): number for number in range(min(fields, 512))}
         replica.bucket.flag("first").enable()
-        with replica.kernels():
+        with replica.bucket.batch() if fast else replica.kernels():  # a small batch is applied by its draft alone
             replica.bucket.update_many({f"k{number}": record for number in range(fields // len(record))})
         disks.append({name: disk.read(name) for name in disk.list()})
     assert disks[0] == disks[1]
