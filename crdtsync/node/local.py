@@ -208,6 +208,7 @@ class LocalReplica:
         if self.write_refusal is not None:
             self.check_writable()
         run = partial((self.buckets.get(bucket) or self.runner(bucket)).run_all, operations, before_commit)
+        answer: WriteOutcome
         if request_id is None:
             answer = self.store.writes.transact(bucket, run, wait)
         elif request_ids.generated(request_id):
@@ -227,10 +228,8 @@ class LocalReplica:
             text = f"{self.store.node} cannot tell whether this write was applied: {request_ids.ELSEWHERE}."
             raise self.refused(BatchMisuse(text, hint=request_ids.ELSEWHERE_HINT))
         request = Request(request_id, digest_of(operations))
-        answer: WriteOutcome
         if not operations or not receipts.is_replicated(self.store, request_id):
-            answer = self.store.writes.transact_once(bucket, request, run, wait)
-            return answer
+            return cast("WriteOutcome", self.store.writes.transact_once(bucket, request, run, wait))
         has_receipt = False
 
         def run_unless_received(txn: StoreTxn) -> None:
@@ -241,7 +240,7 @@ class LocalReplica:
             except CrdtsyncError as error:
                 raise self.refused(error) from None
 
-        answer = self.store.writes.transact_once(bucket, request, run_unless_received, wait)
+        answer: WriteOutcome = self.store.writes.transact_once(bucket, request, run_unless_received, wait)
         self.store.counters["requests_repeated"] += has_receipt
         return answer._replace(repeated=True) if has_receipt else answer
 
