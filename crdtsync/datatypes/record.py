@@ -34,7 +34,7 @@ class Records:
         self.assign = Verb("lwwregister.assign", self._assign, VALUE, writes=False)
         self.ensure = Verb("map.ensure", self._ensure, writes=False)
         self.retain = Verb("map.retain", _retain, ARGUMENTS, writes=False, bulk=True)
-        self.require_plain = Verb("map.require_plain", _require_plain, writes=False)
+        self.require_plain = Verb("map.require_plain", _require_plain, writes=False, bulk=True)
         self.map_verbs = self.ensure, self.retain, self.require_plain
 
     def _assign(self, txn: Txn, place: Place, payload: bytes) -> None:

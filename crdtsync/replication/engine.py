@@ -396,7 +396,7 @@ class Engine:
     def hurry(self, now: float) -> None:
         """Push what peers lack, and dial those without a link now, whatever their backoff."""
         self.ctx.now = max(self.ctx.now, now)
-        self.gossip.push_all()
+        self.gossip.hurry()
         self.dialer.hurry()
 
     def is_dialing(self) -> bool:
@@ -406,7 +406,7 @@ class Engine:
     def close(self, now: float) -> None:
         """Begin shutdown by pushing what peers lack. Poll `drained`, then call `bye`."""
         self.ctx.now = max(self.ctx.now, now)
-        self.gossip.push_all()
+        self.gossip.hurry()
 
     def drained(self) -> bool:
         """Return whether some linked holder is known to have all local events, unless no holder is linked."""

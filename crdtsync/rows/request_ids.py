@@ -19,6 +19,7 @@ generated = generated_id  # returns the client and the number of a generated id,
 
 def chosen(id: str) -> str:
     """Return a caller's id in a form that cannot be taken for a generated one, as an ObjectId with a number would."""
+    id = str.__str__(id)  # the kernels take no subclass, such as a StrEnum
     return f"{id}#" if generated(id) else id
 
 

@@ -168,3 +168,15 @@ def test_a_delta_that_was_too_large_is_not_read_again_until_the_peer_has_pulled(
     writer.add("k", "single")
     cluster.run(3 * DELAY)
     assert cluster.equal() and len(pushes(cluster, "n0", "n1")) == 1
+
+
+def test_a_closing_node_does_not_collect_its_last_push():
+    cluster, (writer, _) = mesh(2, pull_interval=100.0)
+    cluster.delay = 0.05
+    write_many(writer, "a")
+    write_many(writer, "a")
+    cluster.run(2.5 * cluster.delay)
+    write_many(writer, "a")
+    writer.engine.close(cluster.now)
+    cluster.run(2 * cluster.delay)
+    assert cluster.equal()

@@ -116,6 +116,11 @@ class Gossip:
         if self.dirty and self.push_at == NEVER and self.ctx.links:  # a peer that connects later gets everything
             self.push_at = max(self.ctx.now, self.last_push + self.ctx.settings.push_delay)
 
+    def hurry(self) -> None:
+        """Like `push_all`, but collect no push for longer than its predecessor's acknowledgement takes."""
+        self.deliveries = {node: each._replace(collect_until=self.ctx.now) for node, each in self.deliveries.items()}
+        self.push_all()
+
     def push_all(self) -> None:
         """Schedule a push of all buckets."""
         self.all_dirty = True
@@ -194,7 +199,7 @@ class Gossip:
                 self._push_now(bucket, ready, clock)
                 return
         if due < NEVER:
-            self.collected[bucket] = due
+            self.collected[bucket] = min(due, self.collected.get(bucket, NEVER))
         for peer, _ in ready:
             peer.waiting.add(bucket)
             self.busy_until[bucket] = ctx.now + BUSY_SECONDS
