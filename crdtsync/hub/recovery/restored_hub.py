@@ -60,9 +60,12 @@ def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_
     return None
 
 
-def records_may_be_old(store: State) -> bool:
-    """Return whether a flow has yet to be read again, or a row to be decided."""
-    return any(next(iter(store.bucket.keys(prefix)), None) is not None for prefix in (OUTDATED, UNDECIDED))
+def why_removals_wait(store: State) -> Reason | None:
+    """Return None if the records are current enough to take a row away from a site."""
+    for prefix, condition in ((OUTDATED, conditions.RESTORE), (UNDECIDED, conditions.GAP)):
+        for key in store.bucket.keys(prefix):
+            return condition.about(key.removeprefix(prefix))
+    return None
 
 
 def _is_merged_later(pipeline: Pipeline, flow: Flow, source: Flow) -> bool:

@@ -25,7 +25,7 @@ from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_creator, read_link, read_merged, read_published
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.recovery import held_rows
-from crdtsync.hub.recovery.restored_hub import records_may_be_old
+from crdtsync.hub.recovery.restored_hub import why_removals_wait
 from crdtsync.hub.relay import stale, views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
@@ -110,7 +110,7 @@ class Records:
 
     def end_recovery(self) -> list[Name]:
         """Return the recovered records once the office knows again whose they are."""
-        if not self._recovered or records_may_be_old(self._hub):
+        if not self._recovered or why_removals_wait(self._hub):
             return []
         names, self._recovered = list(self._recovered), {}
         return names
@@ -148,7 +148,7 @@ class Records:
             return
         if found.copy is not None:
             self._drop(entity, found, outcome)
-        elif self._links.grants.valid(entity, found.key) and records_may_be_old(self._hub):
+        elif self._links.grants.valid(entity, found.key) and why_removals_wait(self._hub):
             self._recovered[entity, found.key] = None
         else:
             outcome.writes |= self._links.grants.revoke(entity, found.key)
@@ -194,7 +194,7 @@ class Records:
         """Return whether a restored office knows only from the grant that the site has a record."""
         if grant is None or found.leaving is not None:
             return False
-        return (grant.is_recovered or not is_live(found.copy)) and records_may_be_old(self._hub)
+        return (grant.is_recovered or not is_live(found.copy)) and why_removals_wait(self._hub) is not None
 
     def _keep_for_recovery(self, entity: str, found: _Found, logged: Logged, outcome: Outcome) -> None:
         self._recovered[entity, found.key] = None
