@@ -140,6 +140,7 @@ class PostgresShop(Shop):
         self.superuser_url = f"postgresql://postgres@{LOOPBACK}:{self.server.port}/shop"
         try:
             self.server.query("CREATE ROLE keeper LOGIN REPLICATION")
+            self.server.query("GRANT SET ON PARAMETER session_replication_role TO keeper")  # as `hub init` advises
             self.server.query("CREATE DATABASE shop OWNER keeper")
             self._connection: Any = import_module("psycopg2").connect(self.url)
         except BaseException:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import shutil
+import time
 
 from crdtsync.devtools.bench.adapters.hubs import STATUS_SECONDS
 from crdtsync.devtools.bench.adapters.shop import PostgresShop
 from crdtsync.devtools.bench.adapters.shop_copies import HubShopTwoWay
 from crdtsync.devtools.bench.results import Check
 
+NOTICE_SECONDS = 10.0  # within which a hub reports that it was restored
 AFTER_BACKUP = "written-after-the-backup"  # a key in the hub's store, which a restore must lose
 RENAMED = (2, 3)  # the ids of the products that `recover` changes, in the source and in the target
 
@@ -44,15 +46,18 @@ class RestoredHub(HubShopTwoWay):
         (self.directory / "backup").rename(self.hub.directory)
 
     def recover(self) -> None:
-        """Start the hub, and return when a new change has arrived in each direction and no flow is recovering."""
+        """Start the hub, and return when no flow is recovering and a new change has arrived in each direction."""
         self._start()
+        # The status is that of the backup until the hub has read the servers.  A row that changes before its table is
+        # compared would be held, so the new changes come last.
+        deadline = time.monotonic() + NOTICE_SECONDS
+        self._poll(lambda: bool(self._recovering()) or time.monotonic() > deadline, STATUS_SECONDS)
+        self._poll(lambda: not self._recovering(), STATUS_SECONDS)
         directions = list(zip(RENAMED, (self.source, self.target), (self.target, self.source), strict=True))
         for id, writer, _ in directions:
             writer.query(f"UPDATE products SET name = 'Renamed after the restore' WHERE id = {id}")
         for id, writer, reader in directions:
             self._await_same(writer, reader, f"SELECT name FROM products WHERE id = {id}")
-        # The status comes last, since it is that of the backup until the hub has read the servers.
-        self._poll(lambda: not self._recovering(), STATUS_SECONDS)
 
     def _await_same(self, writer: PostgresShop, reader: PostgresShop, statement: str) -> None:
         expected = writer.query(statement)
