@@ -195,8 +195,7 @@ def _build(
         for each in workers:
             _load_partitions(store, each, progress)
         assign_cluster(store, header.cluster, new_cluster)
-        if header.edge_lease_ms:
-            _await_edge_nodes(store, header.edge_lease_ms)
+        await_edge_nodes(store, header.edge_lease_ms)
         rows = sum(bucket.count() for bucket in store.core.named.values())
         return Restored(
             node=store.node,
@@ -272,9 +271,10 @@ def _check_digests(store: Store, backup: Backup, only: Collection[str] | None = 
                 raise BackupMismatch(f"The rows of bucket {section.name!r} do not match the digest in {backup.path}.")
 
 
-def _await_edge_nodes(store: Store, lease_ms: int) -> None:
+def await_edge_nodes(store: Store, lease_ms: int) -> None:
     """Hold back garbage collection and folds, which would cost the edge nodes the later increments of their cells."""
-    if not store.side_file(leases.FILE, dict[str, leases.Lease]).write(leases.leases_after_restore(lease_ms)):
+    file = store.side_file(leases.FILE, dict[str, leases.Lease])
+    if lease_ms and not file.write(leases.leases_after_restore(lease_ms)):
         raise DiskFull("The lease for the edge nodes of the backup could not be written.")
 
 

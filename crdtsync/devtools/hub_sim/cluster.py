@@ -12,7 +12,7 @@ from typing import Any, Self
 from msgspec.structs import replace
 
 from crdtsync.backup.chain import Chain
-from crdtsync.backup.restorer import assign_cluster, load_chain
+from crdtsync.backup.restorer import assign_cluster, await_edge_nodes, load_chain
 from crdtsync.config import make_config, site_buckets
 from crdtsync.devtools.hub_sim.machine import LONG, SimulatedDisk, SimulatedMachine
 from crdtsync.devtools.hub_sim.nodes import SETTINGS, kill_node, open_node
@@ -148,6 +148,7 @@ class SimulatedCluster:
             chain = Chain([file])
             load_chain(store, chain, None)
         assign_cluster(store, chain.last.header.cluster, new_cluster=is_alone)
+        await_edge_nodes(store, chain.last.header.edge_lease_ms)
         store.close()
         return self.start(name)
 

@@ -155,8 +155,7 @@ def _lags_in(store: State, flows: list[FlowInfo]) -> dict[str, Lag]:
     for info in store.node.consumers(bucket=store.name) if by_consumer else ():
         if info.name in by_consumer:
             flow = by_consumer[info.name]
-            seconds = cursors.seconds_waited(store, flow.entity, info.committed_seconds_ago) if info.lag else 0
-            lags[flow.name] = Lag(info.lag, seconds)
+            lags[flow.name] = cursors.lag_of_consumer(store, flow.entity, info)
     return lags
 
 

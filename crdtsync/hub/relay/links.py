@@ -127,10 +127,10 @@ class Links:
         """Return whether the site has only a stale row of a record outside its subset."""
         return self.stale.has(entity, key) and not self._audiences.has(self._system, entity, key)
 
-    def is_recovered(self, entity: str, key: str) -> bool:
-        """Return whether the site has a record outside its subset only by a grant that a restored office has found."""
-        grant = self.grants.valid(entity, key)
-        return grant is not None and grant.is_recovered and not self._audiences.has(self._system, entity, key)
+    def is_outside(self, entity: str, key: str) -> bool:
+        """Return whether a record has values that the site may not see."""
+        record = Row(False, state.merged_prefix(entity) + key)
+        return not self._audiences.has(self._system, entity, key) and is_live(record.read(self._hub))
 
     def may_rename(self, entity: str, key: str, to: str) -> bool:
         """Return whether both keys are open to the site, and the new one connects the row with no foreign rows."""

@@ -2,35 +2,37 @@
 
 A record that leaves the subset stays in the site's bucket until the site has removed its row:
 
-1. The site gets the version with which it has left, and a `Leaving`.  It gets a later version only if it needs that to
-   see that its own last edits are merged.  So a site that is away does not get what the new owner enters meanwhile.
+1. The site gets a `Leaving`, and a view of the record that has only values which the site has had; see `views.py`.
+   The view is renewed only if the site needs that to see that its own last edits are merged.
 2. The site removes the row from its database, and releases the record; see `releases.py`.
 3. The record, its links and its values in the log leave the site's bucket.  The office keeps the site's link, which has
    that site's share of each counter, and gives it back if the record returns.
 
-A deleted record has no values, and stays.  So does, for a while, a record that a restored office finds at a site only
-by its grant.  The office's records are too old to say whose it is, until the recovery has decided them.
-Since it may be another site's, the site gets no later version, none of the office's links, and no held row's conflict.
+A deleted record has no values, and stays unless it has left the subset, perhaps under a new key.  So does, for a while,
+a record that a restored office finds at a site only by its grant.  The office's records are too old to say whose it is,
+until the recovery has decided them.  The site has such a view of it meanwhile.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.duplicates import forward_key
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_creator, read_link, read_merged, read_published
+from crdtsync.hub.records.stored import read_creator, read_link, read_merged, read_published, renamed_to
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.restored_hub import why_removals_wait
-from crdtsync.hub.relay import stale, views
+from crdtsync.hub.relay import views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
 from crdtsync.hub.relay.grants import Grant
-from crdtsync.hub.relay.links import Links, is_live, link_in
+from crdtsync.hub.relay.links import Links, is_live, link_in, link_of
 from crdtsync.hub.rules.ids.equal_ids import drawn_prefix
 from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.rules.subsets.rows import is_edited
@@ -156,15 +158,27 @@ class Records:
     def _is_deleted(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
         prefix = state.merged_prefix(entity)
         has_row = any(link_in(row).may_exist for row in self._taken_links(found))
+        waits = outcome.followed[found.key] = self._awaits_merge(entity, found, found.record)
         if found.copy is not None and not has_row and prefix + found.key not in self._hub.bucket:  # its key is hidden
             self._drop(entity, found, outcome)
             outcome.writes[Row(False, hidden_name(prefix + found.key))] = found.record
             outcome.writes[Row(False, HIDDEN + prefix)] = codec.pack(Summary())
+        elif found.copy == found.record and self._is_released(entity, found) and not (is_needed or has_row or waits):
+            self._drop(entity, found, outcome)
         elif is_needed or found.copy is not None or any(found.links.values()):
-            self._put(entity, found, logged, None, outcome)
+            self._put(entity, found, _only_deletion(logged, found.copy), self._leaving(entity, found), outcome)
         elif read_published(found.record).erased:  # the erasure has assumed a row there, and would wait for it to go
             self._hub.rows.delete_all(each + found.key for each in found.links)
-        outcome.followed[found.key] = self._awaits_merge(entity, found, found.record)
+
+    def _leaving(self, entity: str, found: _Found) -> Leaving | None:
+        """Return the `Leaving` of a deleted record that has left the subset before, or with its change of key."""
+        successor = renamed_to(self._hub, entity, found.key) if is_live(found.copy) and not found.leaving else ""
+        has_left = successor and not self._audiences.has(self._system, entity, successor)
+        return Leaving(self._hub.clock.unique_id(), by_edit=True) if has_left else found.leaving
+
+    def _is_released(self, entity: str, found: _Found) -> bool:
+        name = f"{sites.RELEASED}{entity}/{found.key}"
+        return found.leaving is not None and self._copy.store.rows.get(name) == found.leaving.id
 
     def _is_outside(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
         has_row = any(link_in(row).may_exist for row in self._taken_links(found))
@@ -175,17 +189,18 @@ class Records:
             outcome.writes |= self._links.grants.revoke(entity, found.key)
             return
         has_only_grant = grant is not None and not is_live(found.copy)
-        leaving, released = found.leaving, self._copy.store.rows.get(f"{sites.RELEASED}{entity}/{found.key}")
-        is_due = leaving is None or is_needed or is_unmerged or has_only_grant
-        if self._links.is_hidden(entity, found.key) and (is_due or has_row):
-            self._put_blank(entity, found, leaving or Leaving(self._hub.clock.unique_id(), by_edit=True), outcome)
-        elif self._awaits_recovery(found, grant):
-            self._keep_for_recovery(entity, found, logged, outcome)
-        elif is_due:
-            by_edit = self.by_edit and (is_live(found.copy) or is_edited(found.record))
-            leaving = leaving or Leaving(self._hub.clock.unique_id(), by_edit)
-            self._put(entity, found, logged, leaving, outcome)
-        elif leaving and not has_row and released == leaving.id:
+        is_due = found.leaving is None or is_needed or is_unmerged or has_only_grant
+        is_hidden = self._links.is_hidden(entity, found.key)
+        if not is_hidden and self._awaits_recovery(found, grant):
+            self._recovered[entity, found.key] = None
+            outcome.writes |= self._links.grants.issue(entity, found.key, is_recovered=True)
+            if not is_live(found.copy):
+                self._put_view(entity, found, [], None, outcome)
+        elif is_due or (is_hidden and has_row):
+            by_edit = is_hidden or (self.by_edit and (is_live(found.copy) or is_edited(found.record)))
+            leaving = found.leaving or Leaving(self._hub.clock.unique_id(), by_edit)
+            self._put_view(entity, found, logged, leaving, outcome)
+        elif not has_row and self._is_released(entity, found):
             self._drop(entity, found, outcome)
             self._links.stale.remove(entity, found.key)
             outcome.followed[found.key] = False
@@ -195,12 +210,6 @@ class Records:
         if grant is None or found.leaving is not None:
             return False
         return (grant.is_recovered or not is_live(found.copy)) and why_removals_wait(self._hub) is not None
-
-    def _keep_for_recovery(self, entity: str, found: _Found, logged: Logged, outcome: Outcome) -> None:
-        self._recovered[entity, found.key] = None
-        outcome.writes |= self._links.grants.issue(entity, found.key, is_recovered=True)
-        if not is_live(found.copy):  # only once, since the office goes on merging a record that is not held
-            self._put_record(entity, found, logged, None, outcome)
 
     def _end_staleness(self, entity: str, found: _Found) -> None:
         """A stale row is an ordinary one again once its record is deleted, or is in the subset and decided."""
@@ -241,10 +250,18 @@ class Records:
         )
         return {} if is_own_new_row else grants.issue(entity, found.key)
 
-    def _put_blank(self, entity: str, found: _Found, leaving: Leaving, outcome: Outcome) -> None:
-        for prefix, link in ((prefix, row) for prefix, row in found.links.items() if row):
-            record = stale.blank_record(found.record, self._links.own(entity)[prefix].name, link_in(link))
-            self._put(entity, found._replace(record=record), [], leaving, outcome)
+    def _put_view(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
+        """Give the site what it may see of a record outside its subset."""
+        links = {}
+        for prefix, info in self._links.own(entity).items():
+            own = found.links[prefix]
+            link = links[info.name] = link_in(own) if own else link_of(self._hub, entity, found.key, prefix, info)
+            if not own and link.may_exist:  # the view lacks the links that a record's row can have
+                outcome.writes[Row(False, prefix + found.key)] = link.pack({})
+        outcome.writes |= {row: None for row in self._office_links(entity, found.key) if row.read(self._copy.store)}
+        view = views.record_outside(found.record, found.copy, self._system, links)
+        last = [(place, views.change_outside(each)) for place, each in logged[-1:]]
+        self._put_record(entity, found._replace(record=view), last, leaving, outcome)
 
     def _put(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
         """Give the site a record with the other databases' links to it."""
@@ -266,19 +283,23 @@ class Records:
             writes[Row(False, f"{sites.LEAVING}{entity}/{key}")] = codec.pack(leaving) if leaving else None
         if found.record != found.copy:
             writes[Row(False, state.merged_prefix(entity) + key)] = found.record
-        if record.version != before.version or leaving != found.leaving:
+        if (record.version, record.values, leaving) != (before.version, before.values, found.leaving):
             outcome.changes += self._changes(entity, found, record, before, logged)
-        if found.copy is None and read_merged(found.record).conflicts:
+        if found.record != found.copy and read_merged(found.record).conflicts:
             outcome.companions += _companions(entity, key, found.record)
         if found.copy is None and (id := (drawn := Row(False, drawn_prefix(entity) + key)).read(self._hub)):
             writes[drawn] = id
         if record.erased and not before.erased:
             outcome.forgotten.append(key)
 
+    def _office_links(self, entity: str, key: str) -> list[Row]:
+        layout = self._links.layouts.get(entity)
+        return [Row(False, prefix + key) for prefix in layout.of_office] if layout else []
+
     def _other_links(self, entity: str, found: _Found) -> Iterator[tuple[Row, bytes | None]]:
         """The gate has to know which database has deleted a record, also if that is another site's."""
         record = read_published(found.record)
-        if entity not in self._links.layouts or (record.exists and self._links.is_hidden(entity, found.key)):
+        if entity not in self._links.layouts:
             return
         prefixes = self._links.layouts[entity].of_office
         deleted = None if record.exists or record.values else read_merged(found.record)
@@ -312,15 +333,21 @@ class Records:
 
     def _drop(self, entity: str, found: _Found, outcome: Outcome) -> None:
         prefixes = [state.merged_prefix(entity), f"{sites.LEAVING}{entity}/", drawn_prefix(entity), *found.links]
-        prefixes += self._links.layouts[entity].of_office if entity in self._links.layouts else ()
-        rows: Sequence[Row] = [Row(False, prefix + found.key) for prefix in prefixes]
-        for row in rows:
+        for row in [*(Row(False, prefix + found.key) for prefix in prefixes), *self._office_links(entity, found.key)]:
             if (packed := row.read(self._copy.store)) is not None:
                 outcome.writes[row] = None
                 outcome.large_values.update(ids_in(packed))
         outcome.writes |= self._links.grants.revoke(entity, found.key)
         outcome.companions += _companions(entity, found.key, found.copy)
         outcome.forgotten.append(found.key)
+
+
+def _only_deletion(logged: Logged, copy: bytes | None) -> Logged:
+    """A record may have left the subset with the updates before its deletion, so the site does not get those."""
+    if not logged or logged[-1][1].kind != "delete" or not is_live(copy):
+        return logged
+    place, deletion = logged[-1]
+    return [(place, replace(deletion, old=read_published(copy).values))]
 
 
 def _companions(entity: str, key: str, record: bytes | None) -> list[Row]:

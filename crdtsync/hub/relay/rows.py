@@ -226,7 +226,7 @@ class Exchange:
         if row.key.startswith((state.HEADS, state.PIECES)):
             return present
         if name := record_in(family, packed):
-            return packed if self._holds(*name) and not self._links.is_recovered(*name) else None
+            return packed if self._holds(*name) and not self._links.is_outside(*name) else None
         owner = self.owners.of(row, family, rest, packed)
         if owner == self._system:
             return self._notice(packed, present) if row.key.startswith(site_renames.NOTICES) else packed

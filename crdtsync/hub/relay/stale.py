@@ -7,11 +7,9 @@ the record is in the site's subset again, the site can neither change it nor see
 
 from __future__ import annotations
 
-from crdtsync.hub.records.merged import Merged
-from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store import sites
 from crdtsync.hub.store.links import corrections, gaps, observation
-from crdtsync.hub.store.links.edit import EXISTS, INITIAL, fields_of
+from crdtsync.hub.store.links.edit import EXISTS, INITIAL
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
 
@@ -60,13 +58,3 @@ def as_finding(theirs: Link, ours: Link, id: str) -> Link:
     observation.note_event(ours, theirs.synced)
     corrections.await_merge(ours, id)
     return ours
-
-
-def blank_record(record: bytes | None, name: str, link: Link) -> bytes:
-    """Return what the site needs of a record to await the answer and remove its row.  The values are its own."""
-    merged = read_merged(record)
-    values = {field: link.known[field] for field in fields_of(link.known)}
-    blank = Merged(merged.version, merged.time, exists=True, values=values)
-    blank.conflicts, blank.inputs, blank.deleted_at = merged.conflicts, merged.inputs, merged.deleted_at
-    blank.winners, blank.taken = merged.winners, {name: (merged.taken or {}).get(name, {})}
-    return blank.pack()

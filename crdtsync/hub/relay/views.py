@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from typing import Any
 
 from msgspec.structs import replace
 
 from crdtsync.hub.kit import codec
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.stored import read_merged, read_published
+from crdtsync.hub.spec import COPIES
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.edit import EXISTS, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import undo_log
+from crdtsync.hub.store.logs.change_log import Change
 from crdtsync.hub.store.state import State
 
 Value = dict[str, Any]
@@ -41,6 +45,28 @@ def backfill(packed: bytes, present: bytes | None) -> bytes:
     if present and is_unchanged and bool(state.unpack_row(present)["done"]) == bool(row["done"]):
         return present
     return codec.pack(row | {"position": None})
+
+
+def record_outside(packed: bytes | None, present: bytes | None, system: str, links: Mapping[str, Link]) -> bytes:
+    """Return what a site needs of a record to see that its edits are merged, and to remove its row.
+
+    The values are those of the site's `links`, which are given by name, and otherwise those that it has at `present`.
+    """
+    record, values = read_merged(packed), read_published(present).values
+    for link in links.values():
+        values |= {name: link.present(name) for name in fields_of(link.known)}
+    if COPIES in record.values:  # a row without a key cannot have other values
+        values = record.values | values
+    view = Merged(record.version, record.time, exists=True, values=values, withdrawn=record.withdrawn)
+    view.conflicts, view.inputs, view.deleted_at = record.conflicts, record.inputs, record.deleted_at
+    view.winners, view.taken = record.winners, {name: (record.taken or {}).get(name, {}) for name in links}
+    view.stand_ins = {prefix: each for prefix, each in record.stand_ins.items() if each.system == system}
+    return view.pack()
+
+
+def change_outside(change: Change) -> Change:
+    """Return an update that says only in which transaction a record has left the subset."""
+    return Change(change.key, change.version, "update", change.time, change.system, change.transaction, "", {}, {})
 
 
 def link_to_deleted(link: Link) -> bytes:

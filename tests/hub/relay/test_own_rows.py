@@ -53,7 +53,8 @@ def test_a_branch_that_is_away_keeps_its_sales_and_gets_nothing_that_the_new_own
     move(company, "c1", 2)
     company.has(2, CUSTOMERS, [("c1", 0), ("c2", 0)])
     company.tills[2].run("INSERT INTO sale VALUES ('later', 'c1', 'private note')")
-    company.has(0, SALES, [("later",)])
+    company.tills[2].run("UPDATE customer SET email = 'private note' WHERE code = 'c1'")
+    company.has(0, "SELECT email FROM customer WHERE code = 'c1'", [("private note",)])
     company.cluster.heal()
     until(lambda: seen.append(all_rows(company, 1)) or company.tills[1].rows(CUSTOMERS) == [], 60, every=0.1)
     company.has(2, SALES, [("later",), ("offline",)])
@@ -140,6 +141,17 @@ def test_rows_move_while_the_offices_hub_is_stopped(company):
 
 
 @long
+@pytest.mark.parametrize(("is_two_way", "code"), [(True, "c1"), (False, "c1"), (True, "renamed")])
+def test_a_row_leaves_without_the_values_that_it_gets_with_its_move(company, is_two_way, code):
+    company, seen = company(is_two_way=is_two_way), []
+    company.erp.run(f"UPDATE customer SET branch_id = 2, email = 'private', code = '{code}' WHERE code = 'c1'")
+    until(lambda: seen.append(all_rows(company, 1)) or company.tills[1].rows(CUSTOMERS) == [], 30, every=0.01)
+    company.has(2, f"SELECT email FROM customer WHERE code = '{code}'", [("private",)])
+    until(lambda: seen.append(all_rows(company, 1)) or "secret-1@" not in seen[-1], 30, every=0.25)
+    assert not any("private" in each for each in seen) and company.warnings() == []
+
+
+@long
 def test_a_narrower_condition_asks_before_it_removes_many_rows(company):
     company = company()
     company.erp.run(*(f"INSERT INTO customer VALUES ('m{n}', 1, 'many', 0)" for n in range(200)))
@@ -193,6 +205,18 @@ def test_a_branch_that_is_away_gets_no_values_with_the_new_owners_deletion(compa
     company.tills[2].run("DELETE FROM customer WHERE code = 'c1'")
     company.has(0, CUSTOMERS, [("c2", 0)])
     company.cluster.heal()
+    company.has(1, CUSTOMERS, [])
+    assert "private" not in all_rows(company, 1)
+    until(lambda: "secret-1@" not in all_rows(company, 1), 30, every=1)
+
+
+@long
+def test_a_branch_gets_no_values_of_a_row_that_moves_and_is_deleted_while_the_offices_hub_is_stopped(company):
+    company = company()
+    company.office.stop()
+    company.erp.run("UPDATE customer SET branch_id = 2, email = 'private' WHERE code = 'c1'")
+    company.erp.run("DELETE FROM customer WHERE code = 'c1'")
+    company.start_office()
     company.has(1, CUSTOMERS, [])
     assert "private" not in all_rows(company, 1)
 

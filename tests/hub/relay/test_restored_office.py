@@ -101,3 +101,28 @@ def test_the_branch_gets_no_later_values_of_the_row_while_it_is_undecided(compan
     answer(company, "erp")
     company.has(1, SALES, [])
     await_health(company)
+
+
+@long
+@pytest.mark.parametrize("is_two_way", [True, False])
+def test_a_branch_that_returns_to_a_restored_office_never_sees_what_its_row_has_become(company, is_two_way):
+    company, seen = restored(company, is_two_way=is_two_way), []
+    emails = "SELECT email FROM customer WHERE code = 'c2'"
+
+    def look():
+        seen.append(all_rows(company, 1))
+        assert company.tills[1].rows(emails) in ([], [("secret-2@",)])
+        return True
+
+    company.cut_off(1)
+    company.erp.run("UPDATE customer SET branch_id = 2, email = 'later-secret' WHERE code = 'c2'")
+    company.start_office()
+    clock.sleep(30)
+    company.cluster.heal()
+    until(lambda: look() and (views.questions(company.store) or not company.tills[1].rows(emails)), 120, every=0.1)
+    if is_two_way:
+        answer(company, "erp")
+    until(lambda: look() and "secret-2@" not in seen[-1], 60, every=0.1)
+    company.has(2, emails, [("later-secret",)])
+    await_health(company)
+    assert company.tills[1].rows(emails) == [] and not any("later-secret" in each for each in seen)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.handles.feed import ConsumerInfo
 from crdtsync.hub.kit import codec
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog, LogPage, SegmentEnd
@@ -152,11 +153,15 @@ def lag(store: State, cursor: Cursor) -> Lag:
     return Lag(cursor.backlog(ends), max(now - max(oldest, cursor.committed), 0))
 
 
-def seconds_waited(store: State, entity: str, since_commit: float) -> float:
-    """Return how long the backlog of a flow without a cursor has waited, given the seconds since its last commit.
+def lag_of_consumer(store: State, entity: str, consumer: ConsumerInfo) -> Lag:
+    """Return the lag of a flow without a cursor.
 
-    Such a flow commits nothing while it has no work, so the time counts from the entity's first change after that.
+    Such a flow commits nothing while it has no work, so the time counts from the entity's first change after its last
+    commit.  A restored office cannot read the position that a site has committed before, and has only that change.
     """
-    now = store.clock.time()
-    first = ChangeLog(store).first_commit_after(entity, now - since_commit) if since_commit > IDLE_SECONDS else None
-    return since_commit if first is None else max(now - first, 0)
+    now, since_commit = store.clock.time(), consumer.committed_seconds_ago
+    if not consumer.lag or since_commit <= IDLE_SECONDS:
+        return Lag(consumer.lag, since_commit if consumer.lag else 0)
+    if (first := ChangeLog(store).first_commit_after(entity, now - since_commit)) is not None:
+        return Lag(consumer.lag, max(now - first, 0))
+    return Lag(0, 0) if consumer.state == "expired" else Lag(consumer.lag, since_commit)
