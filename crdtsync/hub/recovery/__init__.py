@@ -20,7 +20,7 @@ Start with `rule.py`.  It says when a table has a *trusted base*, and decides th
 | `earlier_values`  | knows which values look like a restore's, for the preview of `merge`                  |
 | `relatives`       | says what an answer does to a row through others: a joined key, a deleted parent      |
 | `belonging`       | says which subsets a held row belongs to                                              |
-| `references`      | lists the foreign keys that those two follow                                          |
+| `references`      | lists the foreign keys that those two follow, and the columns that databases compute  |
 | `held_question`   | does that for all, asks one question, and carries out its answer                      |
 
 Any other table has kept its base, so each difference is its own edit, at an unknown time.  It goes through five steps.
