@@ -24,6 +24,7 @@ from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, Column
 from crdtsync.hub.kit.migrations import BlankColumn
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.rules.migrations.changes import Answers, Change, Doubt, Kind
@@ -52,7 +53,7 @@ class Verdict(NamedTuple):
 class ValuedRow(NamedTuple):
     """A row that had its record's value in a field when the hub last read it."""
 
-    key: str
+    key: str  # of the record
     version: Version
     value: Any  # as its link has it
 
@@ -137,7 +138,10 @@ class EmptiedColumns:
         with closing(connect(self._config, flow.system, self._store)) as connector:
 
             def is_lost(valued: ValuedRow) -> bool:
-                named = self._route(flow).mapper.key_data(valued.key)
+                """The row may have yet to follow a change of its record's key."""
+                if (key := Places(Work(self._store), self._route(flow)).system_key(valued.key)) is None:
+                    return False
+                named = self._route(flow).mapper.key_data(key)
                 row = connector.with_local_ids(flow, named) if isinstance(connector, Translator) else named
                 return row is not None and blank.is_in_unchanged_row(row, valued.version)
 
