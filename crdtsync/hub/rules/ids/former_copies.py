@@ -86,6 +86,10 @@ class History:
         """Whether the copy may still have an earlier value of the field."""
         return any(field in (change.old or ()) for change in self._under_former_keys + self._undelivered)
 
+    def has_delivered(self, field: str) -> bool:
+        """Whether the copy has certainly got the field's present value."""
+        return self._is_whole and not (self.may_be_undelivered or self.may_be_behind_in(field))
+
     @property
     def possible_values(self) -> list[Snapshot]:
         """What the copy can have from the hub, beside the present values.  Each has only some fields."""

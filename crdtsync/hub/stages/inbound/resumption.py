@@ -34,8 +34,9 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy
 from crdtsync.hub.store.links import assumptions
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
-from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, REPLACING, Snapshot
+from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.logs import dead_letters
 
 MISSED = "The hub file has left it out for some time, and its changes from that time are in no log."
 
@@ -133,13 +134,16 @@ class _CopiedRows:
             firsts.setdefault(reading.old_key or reading.key or "", reading)
         own = decisions.own_rows(work.state, self._flow, firsts)
         by_record = self._by_record({key: reading for key, reading in firsts.items() if key not in own})
-        found, deleted = [], []
+        found, deleted, taken_away = [], [], []
         for record in work.records(self._flow.entity, list(by_record)):
             reading, link = by_record[record.key], work.link(record, self._route.link_prefix)
-            if link.known or reading.values is None or reading.arrival.event.deleted or record.merged.erased:
+            event = reading.arrival.event
+            if link.known or record.merged.erased or (reading.values is None and not event.deleted):
                 continue
-            is_insert = reading.arrival.event.type == "insert" and not reading.arrival.origin.baseline
-            if is_insert and not self._replaces_copied_row(record):
+            is_insert = event.type == "insert" and not reading.arrival.origin.baseline
+            if reading.values is None:
+                taken_away += [record] * record.merged.exists
+            elif is_insert and not self._replaces_copied_row(record):
                 if not record.merged.exists and record.merged.deleted_at > NEVER:
                     assumptions.assume(link, EXISTS, False)  # so that it is no old row whose deletion is still due
             elif record.merged.exists:
@@ -148,7 +152,10 @@ class _CopiedRows:
             elif self._may_be_new_to_copy(record):
                 deleted.append(record)
         differing = [record.key for record, _, values in found if self._is_in_doubt(record, values)]
+        differing += [record.key for record in taken_away if record.merged.version >= self._copy.delivered_until]
         histories = History.of(work.state, self._flow.entity, self._copy, differing + [each.key for each in deleted])
+        for record in taken_away:
+            self._note_delivered_edits(record, histories.get(record.key))
         for record in deleted:
             self._link_deleted(record, by_record[record.key].arrival.event.data, histories[record.key])
         for record, reading, values in found:
@@ -181,6 +188,21 @@ class _CopiedRows:
             return False
         is_filtered = any(each.where or each.restriction for each in self._config.flows_on(self._flow.link))
         return record.merged.exists and record.merged.version < self._copy.delivered_until and not is_filtered
+
+    def _note_delivered_edits(self, record: Record, history: History | None) -> None:
+        """Note what a row had got when the application deleted it, or the deletion would seem to void unseen edits.
+
+        A record without a `history` has not changed since the last delivery.
+        """
+        merged, link = record.merged, record.links[self._route.link_prefix]
+        letter = state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, record.key)
+        if not self._route.two_way or self._work.state.rows.get(letter) is not None:
+            return
+        for name, value in merged.values.items():
+            is_plain = self._route.rules.policies.get(name, "lww") in REPLACING and self._route.mapper.sends(name)
+            if is_plain and (history is None or history.has_delivered(name)):
+                time = merged.time_of(name)
+                assumptions.assume_written(link, name, Written(value, value, time, time))
 
     def _may_be_new_to_copy(self, record: Record) -> bool:
         """Return whether the row under the key of a record that does not exist may be the copy's own.

@@ -1,0 +1,62 @@
+"""A one-way copy becomes two-way, and its application takes a row away before the hub has read that row there."""
+
+import json
+
+import pytest
+
+from tests.hub.clock import clock
+from tests.hub.randomised.test_findings import rows_of, start
+from tests.hub.randomised.test_unread_copies import make_one_way, set_directions
+
+__all__ = ["start"]
+pytestmark = pytest.mark.long
+
+KEYLESS = "CREATE TABLE item (name text, price int)"
+KEYED = "CREATE TABLE item (name text PRIMARY KEY, price int)"
+LAMP = "INSERT INTO item VALUES ('lamp', 1)"
+
+
+def change_in_both(start, table, in_source, in_copy, *, is_delivered):
+    trial = start(table, LAMP)
+    source, copy = trial.sites
+    make_one_way(trial, keeps_triggers=True)
+    clock.sleep(3)
+    if not is_delivered:
+        clock.stall("out/copy.item.item", "out/copy")
+    source.run(in_source)
+    clock.sleep(3)
+    assert (copy.run("SELECT * FROM item") == source.run("SELECT * FROM item")) == is_delivered
+    clock.stall("stream/copy", "out/copy.item.item", "out/copy")
+    set_directions(trial, "both", "both")
+    copy.run(in_copy)
+    clock.stall()
+    return trial
+
+
+def all_conflicts(trial):
+    return json.loads(trial.hub.command("conflicts", "list", "--status", "all").out)
+
+
+@pytest.mark.parametrize(
+    ("table", "in_source", "in_copy", "expected"),
+    [
+        (KEYLESS, LAMP, "UPDATE item SET price = 3", [("lamp", 3)] * 2),
+        (KEYLESS, "UPDATE item SET price = 2", "UPDATE item SET price = 3", [("lamp", 3)]),
+        (KEYLESS, LAMP, "DELETE FROM item", []),
+        (KEYED, "UPDATE item SET price = 2", "DELETE FROM item", []),
+    ],
+    ids=["update of equal rows", "update of an updated row", "deletion of equal rows", "deletion under a key"],
+)
+def test_a_delivered_change_is_no_rival_of_the_copy(start, table, in_source, in_copy, expected):
+    trial = change_in_both(start, table, in_source, in_copy, is_delivered=True)
+    assert rows_of(trial, "SELECT * FROM item") == [expected] * 2
+    assert all_conflicts(trial) == []
+
+
+@pytest.mark.parametrize(
+    ("table", "in_source", "field"), [(KEYLESS, LAMP, "crdtsync_copies"), (KEYED, "UPDATE item SET price = 2", "price")]
+)
+def test_a_change_that_the_copy_has_not_got_is_still_reported(start, table, in_source, field):
+    trial = change_in_both(start, table, in_source, "DELETE FROM item", is_delivered=False)
+    rows_of(trial, "SELECT * FROM item")
+    assert {each["field"] for each in all_conflicts(trial)} == {field}
