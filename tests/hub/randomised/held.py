@@ -1,7 +1,9 @@
 """The operator's answer about the rows that a hub holds after a gap.
 
 A row goes by the site that has the oracle's.  If the sites have each changed it, there may be none.  The operator then
-takes a site that has its key, and corrects the other fields in the source once the preview has come true.
+takes a site that has its key, and corrects the other fields in the source once the preview has come true.  If that
+site's row has a unique value that belongs to another row by now, no database can take both answers.  The operator then
+does what the dead letters advise, and removes the cause by giving the row a spare value.
 """
 
 from contextlib import contextmanager
@@ -11,8 +13,12 @@ from crdtsync.devtools.hub_sim.held import answers, held_rows
 from crdtsync.hub.kit.spelling import split_key
 from crdtsync.hub.store.state import State
 from tests.hub.randomised import commands, rows, subsets
+from tests.hub.randomised.dice import Dice
+from tests.hub.randomised.questions import names_of
 from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.statements import Id, Update
+
+SPARE_STEP = 999  # no plan is so long, so its dice give values that no row has
 
 
 class HeldRows:
@@ -22,6 +28,8 @@ class HeldRows:
         self._trial, self._table_of = trial, table_of
         self.promised = []  # in the form of a conflict's results
         self.inexact = []  # the entity and the tag of each row that no site had right
+        self.clashes = []  # the site, table, tag, column and records of each such row that has another's unique value
+        self._dice = Dice(trial.plan.seed, SPARE_STEP)
 
     def answer(self, question):
         trial, sides = self._trial, {}
@@ -91,10 +99,33 @@ class HeldRows:
         site = min(trial.writers, key=distance)
         if any(distance(site)):
             self.inexact += [(entity, tag) for tag in sorted(tags)]
+            for tag in sorted(tags) if table else ():
+                clashing = self._clashing_columns(site, table, tag, found)
+                self.clashes += [(site, table, tag, column, {row.record for row in records}) for column in clashing]
         side = commands.system_of(trial, site)
         if len(rows_in(site)) < len(truth) and side in deleting and "hub" not in deleting:
             return "hub"  # a restore has taken the row from the only site that had it
         return side
+
+    def _clashing_columns(self, site, table, tag, found):
+        """Yield a column of each unique rule in which the site's row has the true values of another row."""
+        oracle, tied = self._trial.oracle, {"tag", *table.key}.union(*(each.columns for each in table.references))
+        others = {row["tag"] for row in found[oracle][table.name]} - {tag}
+        for rule in table.uniques:
+            columns = [table.columns[name] for name in rule]
+            own = [rows.values_of(found[site], table, tag, each) for each in columns]
+            true = ([rows.values_of(found[oracle], table, other, each) for each in columns] for other in others)
+            if [None] not in own and own in true:
+                yield from [each for each in columns if each.name not in tied][:1]
+
+    def free_unique_values(self):
+        """The previews of those values cannot come true.  `correct` enters the right ones later."""
+        clashes, self.clashes = self.clashes, []
+        for site, table, tag, column, records in clashes:
+            site.run(statement := Update(table, [tag], {column.name: column.type.draw(self._dice)}).sql(site))
+            self._trial.journal.note(site.name, f"{statement} -- the operator frees a unique value")
+            void = [each for each in self.promised if each["record"] in records and each["field"] in names_of(column)]
+            self.promised = [each for each in self.promised if each not in void]
 
     def rows_of(self, site, entity, tag, found):
         """Return a site's rows with that tag, in a form that is the same for all databases."""

@@ -24,6 +24,7 @@ from tests.hub.randomised.setups import MARIADB
 from tests.hub.randomised.sites import Site
 from tests.hub.randomised.statements import Delete
 
+ARRIVAL_SECONDS = 2  # after the sites' last write.  A preview cannot show the changes that are on their way
 LAPSE_SECONDS = 5  # within which a question has to close once nothing is at stake
 
 
@@ -33,6 +34,7 @@ class Incident:
     goes_back: bool  # all systems are to follow the restored one
     seen: set = field(default_factory=set)  # the ids of the question's parts at the last look
     emptied_at: dict = field(default_factory=dict)  # by id, when a part was first seen without a preview
+    attended_at: float | None = None  # the sites write nothing from the operator's first look on
     is_answered: bool = False
     promised: list = field(default_factory=list)  # the results that were shown beside the chosen answers
     unwanted: dict = field(default_factory=dict)  # by record, (site, table, tag) of a deleted row that an answer keeps
@@ -61,11 +63,14 @@ class Incidents:
     def attend(self):
         """Answer the hub's question once it is complete."""
         incident, hub, questions = self.open, self._trial.hub, self._trial.questions
+        incident.attended_at = incident.attended_at or clock.monotonic()
         self._delete_unwanted_rows()
         for conflict in filter(questions.is_about_writes, hub.conflicts()):
             questions.answer_about_writes(conflict)
         if not (parts := self.conflicts()):
-            if self._held.inexact and not any(self._trial.wrong_status()):
+            if self._held.clashes and self._trial.dead_letters():
+                self._held.free_unique_values()
+            elif self._held.inexact and not any(self._trial.wrong_status()):
                 self._check_previews()
                 self._held.correct()
             return
@@ -80,7 +85,8 @@ class Incidents:
             return
         assert not incident.is_answered, f"The hub asks a second time: {shortened(json.dumps(parts))}"
         before, incident.seen = incident.seen, {each["id"] for each in parts}
-        if before != incident.seen or self._has_unread_gap():
+        is_early = clock.monotonic() < incident.attended_at + ARRIVAL_SECONDS
+        if is_early or before != incident.seen or self._has_unread_gap():
             return
         for question in [each for each in parts if each["kind"] == "held"]:
             parts.remove(question)
@@ -227,7 +233,7 @@ class Incidents:
         """Call it when the databases agree.  Verification shows that they all have the values of the hub's records."""
         if self.open:
             self._check_previews()
-        self.open, self._held.inexact = None, []
+        self.open, self._held.inexact, self._held.clashes = None, [], []
 
     def _check_previews(self):
         promised, self.open.promised, self._held.promised = self.open.promised + self._held.promised, [], []

@@ -4,8 +4,9 @@ import json
 
 import pytest
 
+from tests.hub.clock import clock
 from tests.hub.randomised import backups, dialects
-from tests.hub.randomised.column_types import AMOUNT, TAG
+from tests.hub.randomised.column_types import AMOUNT, KEY_TYPES, TAG
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.schema import Column, Reference, Table
@@ -109,3 +110,47 @@ def test_the_operator_closes_a_warning_about_doubled_rows_that_are_only_new(mari
         closed = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
         warnings = [each["cause"] for each in closed if each["kind"] == "gap"]
         assert warnings and all("If they are the same rows" in each for each in warnings)
+
+
+def test_the_operator_frees_a_unique_value_that_its_answers_have_given_to_two_rows(trial):
+    """The copy is nearer to the truth about the first row, but still has the code that has passed to the second."""
+    columns = [Column("tag", TAG, is_nullable=False), Column("code", KEY_TYPES[0]), Column("owner", TAG)]
+    references = [Reference(("owner",), "marker", on_delete="CASCADE", on_update="CASCADE")]
+    table = Table("badges", {each.name: each for each in columns}, ("tag",), [("code",)], references)
+    trial.schema["badges"] = table
+    trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
+    for site in (trial.source, trial.oracle):
+        site.run("INSERT INTO badges VALUES ('first', 'a', 'source'), ('second', 'b', 'source')")
+    trial.agree()
+    trial.hub.back_up()
+    trial.agree()
+    trial.hub.restore()
+    source, copy = trial.sites
+    changes = (source, "code = 'c'", "first"), (source, "code = 'a'", "second"), (copy, "owner = 'copy'", "first")
+    for site, change, tag in changes:
+        for each in (site, trial.oracle):
+            each.run(f"UPDATE badges SET {change} WHERE tag = '{tag}'")
+    trial.incidents.begin()
+    trial.agree()
+    assert "UNIQUE constraint failed: badges.code" in trial.hub.log.read_text()
+    assert sorted(copy.run("SELECT * FROM badges")) == [("first", "c", "copy"), ("second", "a", "source")]
+
+
+def test_the_operator_reads_previews_that_have_the_last_sales(trial):
+    (source, copy), backup = trial.sites, backups.dump(trial.source)
+    for site in (copy, trial.oracle):
+        site.run(SALE)
+    trial.agree()
+    backups.restore(source, backup, in_place=False)
+    trial.ids.note_restore([source], trial.schema)
+    trial.incidents.begin(restored=source)
+    trial.await_none(lambda: [] if trial.incidents.conflicts() else ["the hub does not ask"])
+    clock.stall("stream/source", "stream/copy")
+    for site in (copy, trial.oracle):
+        site.run(SALE)
+    for _ in range(3):
+        trial.incidents.attend()
+        clock.sleep(0.2)
+    clock.stall()
+    trial.agree()
+    assert not trial.hub.conflicts()

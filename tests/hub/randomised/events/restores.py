@@ -1,13 +1,10 @@
 """Incidents after which no log can tell what has happened: a lost log, a restored database and a restored hub."""
 
-from tests.hub.clock import clock
 from tests.hub.randomised import backups, commands
 from tests.hub.randomised.events.contention import contend
 from tests.hub.randomised.events.registry import event
 from tests.hub.randomised.events.subsets import trade
 from tests.hub.randomised.events.traffic import write
-
-ARRIVAL_SECONDS = 2
 
 
 @event()
@@ -109,4 +106,3 @@ def _work_before_the_answer(trial, dice, restored):
         trial.await_none(lambda: [] if trial.incidents.conflicts() else ["the hub does not ask about the restore"])
         for _ in range(12):
             trial.contention.sell(dice)
-        clock.sleep(ARRIVAL_SECONDS * trial.setup.has_nodes)  # a preview cannot show the sales that are on their way
