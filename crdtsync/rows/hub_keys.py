@@ -7,11 +7,11 @@ order. So a node that has a record knows that it is one.
 from __future__ import annotations
 
 from collections.abc import Callable
-from hashlib import sha256
 
 from crdtsync.kernels import entity_of as entity_of
 from crdtsync.kernels import row_latest
 from crdtsync.rows import values
+from crdtsync.support.abbreviations import ENDING, abbreviated, row_of_whole_name
 
 # The hub's state is under this prefix in the records' bucket, and in a log bucket; see hub/store/state.py.
 HUB_PREFIX = "~hub/"
@@ -22,18 +22,16 @@ HUB_RECORD_STATES = (
     HUB_PREFIX.encode() + b"e/",
     HUB_PREFIX.encode() + b"e0",
 )  # the range of their merged states and links
-_MERGED = HUB_PREFIX.encode() + b"e/%b/m/%b"
-# The hub abbreviates a name that is too long, and keeps the whole one in a register; see hub/store/long_names.py.
-_ELLIPSIS, _DIGITS, _WHOLE_NAME = "…".encode(), 32, HUB_PREFIX.encode() + b"names/%b\0l"
 
 
 def merged_row_of(get: Callable[[bytes], bytes | None], rowkey: bytes, key_bytes_max: int) -> bytes:
     """Return the key of the row in which the hub has the merged state of the record that a row belongs to."""
-    record = rowkey[: rowkey.index(0)]
-    if record[:-_DIGITS].endswith(_ELLIPSIS) and (image := get(_WHOLE_NAME % record[-_DIGITS:])) is not None:
-        record = values.load(whole) if (whole := row_latest(image)[3]) else record
-    name = _MERGED % tuple(record.split(b":", 1))
-    if len(name) > key_bytes_max:
-        start = name[: key_bytes_max - len(_ELLIPSIS) - _DIGITS].decode(errors="ignore").encode()
-        name = start + _ELLIPSIS + sha256(name).hexdigest()[:_DIGITS].encode()
-    return name + b"\0l"
+    record = rowkey[: rowkey.index(0)].decode()
+    if ENDING.search(record) and (image := get(_register(row_of_whole_name(record)))) is not None:
+        record = values.load(whole).decode() if (whole := row_latest(image)[3]) else record
+    entity, key = record.split(":", 1)
+    return _register(abbreviated(f"{HUB_PREFIX}e/{entity}/m/{key}", key_bytes_max))
+
+
+def _register(name: str) -> bytes:
+    return name.encode() + b"\0l"

@@ -17,10 +17,10 @@ from crdtsync.hub.mapping.offers import offers_of, ruled_fields
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.spec import COPIES, Flow
-from crdtsync.hub.store import long_names
 from crdtsync.hub.store.pieces import has_references
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import KEY_BYTES_MAX
+from crdtsync.support import abbreviations
 
 NULL_PART = "null"  # of the key of a row in a table without one, where only a local id can stand
 
@@ -117,7 +117,7 @@ class Mapper:
             encoded = key.encode(errors="replace")
             if len(encoded) > KEY_BYTES_MAX or "\0" in key or encoded.decode() != key:
                 raise Invalid(f"A key must be valid text of at most {KEY_BYTES_MAX:,} bytes, without NUL.")
-            if long_names.ENDING.search(key):  # it could stand for another record
+            if abbreviations.ENDING.search(key):  # it could stand for another record
                 raise Invalid("A key must not end in an ellipsis and 32 hex digits, as the hub abbreviates long keys.")
         return key
 

@@ -1,26 +1,21 @@
 """Lets the hub's rows have names that are too long for the store, because a record's long key is in them.
 
-Such a row is stored under an *abbreviation*: the start of its name, an ellipsis, and a digest of the whole name.  A
-register under `NAMES` has the whole name, and is written and deleted together with the row.  The rest of the hub sees
-only whole names.  In a listing, names that differ only after the start come in the order of their digests.
+Such a row is stored under an *abbreviation*; see `support/abbreviations.py`.  The register with the whole name is
+written and deleted together with the row.  The rest of the hub sees only whole names.  In a listing, names that differ
+only after the start come in the order of their digests.
 """
 
 from __future__ import annotations
 
-import hashlib
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import InvalidKey
+from crdtsync.support.abbreviations import DIGITS, ELLIPSIS, ENDING, abbreviated, row_of_whole_name, start_of
 
 if TYPE_CHECKING:
     from crdtsync import Bucket, Item
 
-NAMES = "~hub/names/"  # + digest
-ELLIPSIS = "…"
-DIGITS = 32
-ENDING = re.compile(rf"{ELLIPSIS}[0-9a-f]{{{DIGITS}}}\Z")
 _ELLIPSIS_PLACE = slice(-DIGITS - 1, -DIGITS)
 
 
@@ -36,20 +31,13 @@ class LongNames:
     # -- names
 
     def stored_name(self, name: str) -> str:
-        encoded = name.encode()
-        if len(encoded) <= self._bucket.key_bytes_max:
-            return name
-        return self._start(name) + ELLIPSIS + hashlib.sha256(encoded).hexdigest()[:DIGITS]
-
-    def _start(self, name: str) -> str:
-        size = self._bucket.key_bytes_max - len(ELLIPSIS.encode()) - DIGITS
-        return name.encode()[:size].decode(errors="ignore")
+        return abbreviated(name, self._bucket.key_bytes_max)
 
     def whole_name(self, stored: str) -> str:
         """Return an empty string for the abbreviation of a row that has been deleted."""
         if stored[_ELLIPSIS_PLACE] != ELLIPSIS or not ENDING.search(stored):
             return stored
-        packed: bytes | None = self._bucket.lwwregister(NAMES + stored[-DIGITS:]).value
+        packed: bytes | None = self._bucket.lwwregister(row_of_whole_name(stored)).value
         return packed.decode() if packed else ""
 
     def whole_names(self, stored: Iterable[str]) -> Iterator[str]:
@@ -61,12 +49,12 @@ class LongNames:
     def _noted(self, name: str) -> str:
         """Return the stored name of a row that is about to be written."""
         if (stored := self.stored_name(name)) != name:
-            self._bucket.lwwregister(NAMES + stored[-DIGITS:]).set(name.encode())
+            self._bucket.lwwregister(row_of_whole_name(stored)).set(name.encode())
         return stored
 
     def _forget(self, name: str) -> None:
         if (stored := self.stored_name(name)) != name:
-            self._bucket.lwwregister(NAMES + stored[-DIGITS:]).clear()
+            self._bucket.lwwregister(row_of_whole_name(stored)).clear()
 
     # -- single rows.  The store checks every name anyway, so an ordinary one costs nothing more here
 
@@ -121,13 +109,14 @@ class LongNames:
 
     def keys(self, prefix: str = "", after: str = "") -> Iterator[str]:
         """Only a node's bucket takes `after`."""
-        start = self._start(prefix)
+        start = start_of(prefix, self._bucket.key_bytes_max)
         names = self.whole_names(self._bucket.keys(start, *([self.stored_name(after)] if after else ())))
         return names if start == prefix else (name for name in names if name.startswith(prefix))
 
     def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
         start, stop = self.stored_name(start), self.stored_name(stop)
-        for item in self._bucket.items(self._start(prefix), start=start, stop=stop, reverse=reverse):
+        prefix_start = start_of(prefix, self._bucket.key_bytes_max)
+        for item in self._bucket.items(prefix_start, start=start, stop=stop, reverse=reverse):
             if item.key[_ELLIPSIS_PLACE] == ELLIPSIS:
                 item = item._replace(key=self.whole_name(item.key))
             if item.key and item.key.startswith(prefix):

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from crdtsync.hub.store import long_names, state
+from crdtsync.hub.store import state
+from crdtsync.support import abbreviations
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
 from tests.hub.whole_databases.databases import has, status_of
@@ -98,4 +99,4 @@ def test_a_name_is_stored_and_deleted_with_its_row(crdtsync_node):
     listed = list(store.bucket.keys("rows/"))
     assert sorted(listed) == sorted(rows) and list(store.bucket.keys("rows/", listed[1])) == listed[2:]
     store.rows.delete_all(rows)
-    assert list(crdtsync_node.keys(long_names.NAMES)) == []
+    assert list(crdtsync_node.keys(abbreviations.NAMES)) == []
