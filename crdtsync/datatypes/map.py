@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
-from crdtsync.datatypes import races
+from crdtsync.datatypes import removal
 from crdtsync.rows.keys import MAP, Place
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import FIELD, Txn, Verb, first_live, remove_below
@@ -39,5 +39,5 @@ def by_field(rows: Sequence[Row], skip: int) -> Iterator[tuple[bytes, list[Row],
 VERBS = (
     REMOVE := Verb("map.remove", remove, FIELD, writes=False, bulk=True),
     DELETE_FIELD := Verb("map.delete_field", delete_field, FIELD, writes=False, bulk=True),
-    CLEAR := Verb("map.clear", races.delete, writes=False, bulk=True),
+    CLEAR := Verb("map.clear", removal.delete, writes=False, bulk=True),
 )

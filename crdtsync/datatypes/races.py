@@ -14,7 +14,7 @@ from typing import NamedTuple
 from crdtsync.datatypes import lwwregister
 from crdtsync.rows import keys, values
 from crdtsync.rows.hub_keys import HUB_RACES, entity_of
-from crdtsync.rows.txn import Txn, first_live, remove_below
+from crdtsync.rows.txn import Txn, first_live
 
 DELETED = "~deleted"  # a field that never has a value. Its tombstone says that the whole record was deleted
 _MARK = keys.top("k", keys.MAP).inside(DELETED, lwwregister.CODE).prefix[1:]  # the end of its row key
@@ -36,13 +36,12 @@ def is_hubs_field(get: Callable[[bytes], bytes | None], rowkey: bytes) -> bool:
     return bool(parsed.fields) and parsed.code == lwwregister.CODE
 
 
-def delete(txn: Txn, place: keys.Place, nothing: None) -> None:
-    """Remove everything at a place. If that is a hub's record, leave the tombstone of `DELETED`."""
+def mark_deletion(txn: Txn, place: keys.Place) -> None:
+    """Leave the tombstone of `DELETED` if the place, which is about to be emptied, is a hub's record."""
     is_record = not place.fields and place.code in (b"", keys.MAP) and entity_of(txn.get, place.prefix) is not None
     record = keys.top(place.name, keys.MAP) if is_record else None
     if record is not None and first_live(txn, record.prefix) is not None:
         lwwregister.write(txn, record.inside(DELETED, lwwregister.CODE), None)
-    remove_below(txn, place.prefix)
 
 
 def is_deletion_mark(get: Callable[[bytes], bytes | None], rowkey: bytes) -> bool:

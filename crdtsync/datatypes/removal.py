@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import Any
 
-from crdtsync.datatypes import map, orset, pncounter, races
+from crdtsync.datatypes import races
 from crdtsync.datatypes.escrow import ACTOR_BYTES
 from crdtsync.errors import InvalidValue
 from crdtsync.kernels import CELL, row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, remove_row, size_limit
+from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, remove_below, remove_row, size_limit
 
 STEP_BYTES = 128 * 1024  # approximate size of the tombstones that one step writes
+
+
+def delete(txn: Txn, place: Place, nothing: None) -> None:
+    """Remove everything at a place (observed-remove)."""
+    races.mark_deletion(txn, place)
+    remove_below(txn, place.prefix)
 
 
 def delete_step(txn: Txn, place: Place, payload: bytes) -> bytes | None:
@@ -54,12 +59,5 @@ def _step_ends(rows: list[Row]) -> set[int]:
     return ends
 
 
-DELETE = Verb("delete", races.delete, writes=False, bulk=True)
+DELETE = Verb("delete", delete, writes=False, bulk=True)
 DELETE_STEP = Verb("delete_step", delete_step, VALUE, writes=False, bulk=True, returns=True)
-
-
-def removed_by(verb: Verb, place: Place, argument: Any) -> Place | None:
-    """Return the place that an operation empties if it does nothing else, so DELETE_STEP can replace it; or None."""
-    if verb in (map.REMOVE, map.DELETE_FIELD):
-        return place.slot(argument)
-    return place if verb in (DELETE, map.CLEAR, orset.CLEAR, pncounter.RESET) else None

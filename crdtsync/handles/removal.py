@@ -4,21 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
+from crdtsync.datatypes import map, orset, pncounter
 from crdtsync.datatypes.registry import everything_under
-from crdtsync.datatypes.removal import DELETE, DELETE_STEP, removed_by
+from crdtsync.datatypes.removal import DELETE, DELETE_STEP
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey
 from crdtsync.handles.base import Backend, Operation
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place, check_prefix
+from crdtsync.rows.txn import Verb
 
 KEYS_AT_ONCE = 256  # keys that `delete_prefix` deletes in one batch, during which other writers wait
+
+
+def _removed_by(verb: Verb, place: Place, argument: Any) -> Place | None:
+    """Return the place that an operation empties if it does nothing else, so DELETE_STEP can replace it; or None."""
+    if verb in (map.REMOVE, map.DELETE_FIELD):
+        return place.slot(argument)
+    return place if verb in (DELETE, map.CLEAR, orset.CLEAR, pncounter.RESET) else None
 
 
 @contextmanager
 def stepwise(error: BatchTooLarge, operation: Operation) -> Iterator[Place]:
     """Yield the place to empty with DELETE_STEP in place of `operation`. Raises `error` if that is not a removal."""
-    place = removed_by(*operation)
+    place = _removed_by(*operation)
     if place is None:
         raise error
     try:
