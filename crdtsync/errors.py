@@ -478,6 +478,13 @@ class KeyLocked(Conflict):
         return self
 
 
+class NotPlain(Conflict):
+    """The condition `map.require_plain` has found a counter, a set or another type in the map."""
+
+    hint = "Look up the types of the fields, and write each with its own operations."
+    counted = True  # it is the answer to a question that `replace` asks, so it is neither counted nor logged
+
+
 class ReservationEnded(EnvironmentFault):
     """A reservation of a bounded counter is unknown, has expired, or was already committed or released."""
 

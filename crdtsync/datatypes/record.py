@@ -16,7 +16,7 @@ from typing import Any
 from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.map import NAME as MAP_NAME
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.errors import FieldTypeError, InvalidValue
+from crdtsync.errors import FieldTypeError, InvalidValue, NotPlain
 from crdtsync.kernels import LATEST, row_latest, rows_live, rows_names
 from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place, after_object
@@ -104,11 +104,11 @@ def _retain(txn: Txn, place: Place, arguments: list[bytes]) -> None:
 
 
 def _require_plain(txn: Txn, place: Place, nothing: None) -> None:
-    """Raise KeyError unless a map holds only registers and maps, at every depth."""
+    """Raise NotPlain unless a map holds only registers and maps, at every depth."""
     for rows in slices_below(txn, place.prefix):
         for _, image in rows_live(rows):
             if image[0] != LATEST:
-                raise KeyError(place.name)
+                raise NotPlain(f"The map {place.name!r} holds more than registers and maps.")
 
 
 def single(objects: dict[str, Any], default: Any = None) -> Any:

@@ -17,6 +17,16 @@ class Cart:
     visits: Annotated[int, crdtsync.PNCounter] = 0
 
 
+def test_replacing_a_map_with_a_counter_counts_no_error():
+    with crdtsync.open(None) as node, crdtsync.serve(node, stop_grace=0.1) as server:
+        node.map("m").pncounter("visits").increment(3)
+        with crdtsync.connect(server.address) as client:
+            client.map("m").replace({"visits": 5})
+            counted = [name for each in (node, client) for name, count in each.status()["counters"].items() if count]
+        assert node.map("m").pncounter("visits").value == 5
+        assert not {"key_error", "conflict", "not_plain"}.intersection(counted)
+
+
 def test_on_a_client():
     async def visit(record, number):
         async with record.edit(Cart) as cart:
