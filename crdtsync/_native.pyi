@@ -750,6 +750,7 @@ class Writer:
     guard: Any
     admits: Any
     interest: PrefixFilter | None
+    validated: PrefixFilter | None
     refuses_writes: bool
     @property
     def is_forked(self) -> bool: ...

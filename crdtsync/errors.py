@@ -82,7 +82,10 @@ class InvalidKey(Misuse, ValueError):
 
 
 class InvalidValue(Misuse, TypeError):
-    """A value cannot be stored: its type is unsupported, or it is NaN, nested too deeply or cyclic."""
+    """A value cannot be stored: its type is unsupported, or it is NaN, nested too deeply or cyclic.
+
+    A hub also raises it for a write that breaks the rules of one of its records.
+    """
 
     hint = (
         "Supported values are None, bool, numbers, str, bytes, UUID, dates, times, timedelta, Enums, and lists, "

@@ -335,6 +335,8 @@ cdef long long write_operations(Writer writer, str name, list operations, uint64
                 return 0
             if not draft.keys:
                 return -1
+            if writer.validated is not None and writer.validated.matches(draft.keys):
+                return 0
             if dot != NULL:
                 dot[0], dot[1], dot[2] = draft.actor, first + len(draft.keys) - 1, first
             record = journal_draft(writer, draft, &journaled)

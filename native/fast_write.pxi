@@ -113,6 +113,7 @@ cdef class Writer:
     # The rows that the change feed wants, set while it listens. If it is the only listener, the fast path skips
     # the notification of other rows.
     cdef public PrefixFilter interest
+    cdef public PrefixFilter validated  # the keys that take the slow path, which validates them; None: no keys
     cdef public bint refuses_writes  # the slow path raises the reason
     cdef public WalTail tail
     cdef public long long own  # this incarnation's actor index; -1 before its first write
@@ -298,7 +299,7 @@ cdef class Writer:
             return None
         if PyDict_GET_SIZE(self.cells) == 0 and rowkey == self.last_row:  # its second step opens a run
             return None
-        if (bucket.expiring and place.name in bucket.expiring) or self.is_watched(rowkey):
+        if (bucket.expiring and place.name in bucket.expiring) or self.is_watched(rowkey) or self.is_validated(rowkey):
             return None
         cell = _OpenCell.__new__(_OpenCell)
         cell.place, cell.rowkey, cell.image = place, rowkey, <object>found
@@ -413,7 +414,7 @@ cdef class Writer:
         cdef bytes rowkey, before, image
         cdef uint64_t actor, seq, record
         cdef Py_ssize_t journaled = 0
-        if bucket is None:
+        if bucket is None or self.is_validated(place.prefix):
             return 0
         if (bucket.expiring and place.name in bucket.expiring) or (self.guard is not None and type(argument) is bytes):
             return 0
@@ -452,6 +453,9 @@ cdef class Writer:
             elif self.tail.base != NULL and self.tail.next - 1 == record:
                 self.stepping, self.cells_seq, self.cells_journaled, self.repeats = name, seq, 0, 0
         return record
+
+    cdef inline bint is_validated(self, bytes rowkey) except -1:
+        return self.validated is not None and self.validated.wants(rowkey)
 
     cdef inline bint is_watched(self, bytes rowkey) except -1:
         """Return whether a listener may want to be notified of a row."""

@@ -7,7 +7,7 @@ may not be returned; all others are returned once, in order.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any
@@ -53,6 +53,7 @@ from crdtsync.storage.util.timeslice import free_in_slices
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
     from crdtsync.node.queries import Queries
+    from crdtsync.node.validators import Validator
     from crdtsync.query.live import Live
     from crdtsync.query.results import Rows
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
@@ -125,7 +126,7 @@ class Bucket(TypedAccessors, BulkCalls):
             return
         record = self.writer.write(self.name, verb, place, argument)
         if not record:  # `LocalReplica.change`, inlined for speed
-            self._store.writes.transact(self.name, partial(self._runner.run, verb, place, argument))
+            self._store.writes.transact(self.name, partial(self._runner.run_alone, verb, place, argument))
         elif self._sync_each:
             self._store.wal.wait_durable(record)
         if local.written is not None:
@@ -202,6 +203,13 @@ class Bucket(TypedAccessors, BulkCalls):
         It may read the bucket, which still lacks the batch. If it raises, nothing is written.
         """
         return IgnoredBatch(self._local, self.name, False, None, ignored_by, check)
+
+    def set_validators(self, by_prefix: Mapping[str, Validator]) -> None:
+        """Replace the functions that may refuse this node's writes to the maps under these prefixes, by raising.
+
+        One is called like the `check` of `checked_batch`.
+        """
+        self._local.validators.replace(self.name, by_prefix)
 
     def write_encoded(self, registers: bytes, records: bytes, *, ignored_by: Iterable[Consumer] = ()) -> None:
         """Set registers and update maps in one batch, like `set_many` and `update_many(nested=False)`.

@@ -47,6 +47,7 @@ def write_undecoded(
         except CrdtsyncError as error:
             raise local.refused(error) from None
         if has_run := txn.run_encoded(backend, registers, records):
+            local.runner(bucket).validate(txn)
             check()
             ignoring.prepare(txn)
         return has_run

@@ -27,6 +27,7 @@ from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
 from crdtsync.node.sessions import Sessions
 from crdtsync.node.start_gate import StartGate
+from crdtsync.node.validators import Validators
 from crdtsync.node.watches import Watches
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, MEMBER, STARTING_OVER, SUPERSEDED
 from crdtsync.rows import request_ids
@@ -70,6 +71,7 @@ class LocalReplica:
         self.sessions: Sessions = Sessions(self, self.notifier)
         self.start_gate = StartGate()
         self.locks, self.watches = Locks(store), Watches(store)
+        self.validators = Validators(store)
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
         self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked

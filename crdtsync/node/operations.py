@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes import bounded, conditions, expiry, ledger, lwwregister
 from crdtsync.datatypes.field_guard import FieldGuard
+from crdtsync.datatypes.removal import DELETE_STEP
 from crdtsync.errors import CrdtsyncError, InvalidValue
 from crdtsync.handles.base import Operation
 from crdtsync.handles.records import FAST
@@ -48,6 +49,19 @@ class OperationRunner(VerbRunner):
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
 
+    def run_alone(self, verb: Verb, place: Place, argument: Any, txn: StoreTxn) -> None:
+        """Run the only operation of `txn`."""
+        self.run(verb, place, argument, txn)
+        if self._local.validators.by_bucket:
+            self.validate(txn)
+
+    def validate(self, txn: StoreTxn) -> None:
+        """Raise unless a hub on this node accepts what a program's transaction has written to its records."""
+        try:
+            self._local.validators.check(self.name, txn)
+        except CrdtsyncError as error:
+            raise self._local.refused(error) from None
+
     def run_all(
         self, operations: list[Operation], before_commit: Callable[[StoreTxn], None] | None, txn: StoreTxn
     ) -> WriteOutcome:
@@ -59,6 +73,9 @@ class OperationRunner(VerbRunner):
             txn.result = self._run_each(txn, operations, first)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
+        # A record that is deleted in steps is incomplete between them.
+        if self._local.validators.by_bucket and txn.keys and operations[0][0] is not DELETE_STEP:
+            self.validate(txn)
         if self._is_conditional:
             named = {values.load(argument) for verb, _, argument in operations if verb.run is conditions.at_node}
             self._local.locks.overtake(self.name, txn.keys, named)

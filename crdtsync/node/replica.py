@@ -10,6 +10,7 @@ from crdtsync.node.holdings import Holder, Holdings
 if TYPE_CHECKING:
     from crdtsync.errors import CrdtsyncError
     from crdtsync.node.locks import Locks
+    from crdtsync.node.validators import Validators
     from crdtsync.node.watches import Watches
     from crdtsync.storage.txn import Txn as StoreTxn
     from crdtsync.support.clock import Clock
@@ -24,6 +25,7 @@ class Replica(Holder, Protocol):
     clock: Clock
     holdings: Holdings
     locks: Locks
+    validators: Validators
     watches: Watches
     write_refusal: Callable[[], CrdtsyncError] | None
 

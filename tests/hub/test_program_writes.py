@@ -207,12 +207,23 @@ def test_a_devices_earlier_write_reaches_the_policy(site, hub, systems, lease):
     assert till.local.store.core.counters["replays"] == (lease == 1)
 
 
-def test_a_write_that_breaks_a_rule_is_taken_back_and_reported(hub, systems):
+@pytest.fixture
+def unchecked(hub):
+    """Writes records while the hub is stopped, so that their node does not know the rules.  Returns the next hub."""
+
+    def write(running, text, records):
+        running.stop()
+        running.node.update_many(records)
+        return ready(hub(text, node=running.node))
+
+    return write
+
+
+def test_a_write_that_breaks_a_rule_is_taken_back_and_reported(hub, systems, unchecked):
     systems["erp"].put("1", n=10)
     text = file('"lww"', nodes="").replace("fields.n", 'rules.positive = "n > `0`"\nfields.n', 1)
-    running = ready(hub(text))
+    running = unchecked(ready(hub(text)), text, {"item:1": {"n": -1}, "item:2": {"n": -2}, "item:3": {"n": 3}})
     node, store = running.node, running.pipeline.state
-    node.update_many({"item:1": {"n": -1}, "item:2": {"n": -2}, "item:3": {"n": 3}})
     until(lambda: systems["erp"].get("3", "n") == 3 and "item:2" not in node)
     assert (node.get("item:1")["n"], systems["erp"].get("1", "n"), systems["erp"].get("2")) == (10, 10, None)
     reasons = {letter["key"]: letter["reason"] for letter in views.dead_letters(store)}
@@ -229,28 +240,26 @@ def test_a_write_may_refer_to_a_record_that_has_yet_to_arrive(hub, systems):
     until(lambda: systems["erp"].get("1", "n") == "2")
 
 
-def test_the_report_keeps_the_values_that_were_taken_back_until_an_erasure(hub, systems):
-    running = ready(hub(POSITIVE))
+def test_the_report_keeps_the_values_that_were_taken_back_until_an_erasure(hub, systems, unchecked):
+    running = unchecked(ready(hub(POSITIVE)), POSITIVE, {"item:1": {"n": -2, "name": "Lamp"}})
     store = running.pipeline.state
-    running.node.map("item:1").update({"n": -2, "name": "Lamp"})
     until(lambda: "item:1" not in running.node)
     assert [letter["payload"] for letter in views.dead_letters(store)] == [{"n": -2, "name": "Lamp"}]
     actions.forget(store, "item", "1")
     until(lambda: not list(views.dead_letters(store)))
 
 
-def test_a_refused_new_field_does_not_spoil_later_writes(hub, systems):
-    node = ready(hub(POSITIVE)).node
+def test_a_refused_new_field_does_not_spoil_later_writes(hub, systems, unchecked):
+    running = ready(hub(POSITIVE))
     for values in {"name": "Lamp"}, {"n": -2}, {"name": "Desk"}:
-        node.map("item:1").update(values)
+        running = unchecked(running, POSITIVE, {"item:1": values})
         clock.sleep(5)
-    assert (node.get("item:1"), systems["erp"].get("1", "name")) == ({"name": "Desk"}, "Desk")
+    assert (running.node.get("item:1"), systems["erp"].get("1", "name")) == ({"name": "Desk"}, "Desk")
 
 
-def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems):
-    text = POSITIVE.replace('name = "lww"', "name = { pii = true }")
-    node = ready(hub(f'hub.pii_key = "{"A" * 43}="\n{text}')).node
-    node.map("item:1").update({"n": -2, "name": "Ann"})
+def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems, unchecked):
+    text = f'hub.pii_key = "{"A" * 43}="\n' + POSITIVE.replace('name = "lww"', "name = { pii = true }")
+    node = unchecked(ready(hub(text)), text, {"item:1": {"n": -2, "name": "Ann"}}).node
     clock.sleep(10)
     assert "item:1" not in node and systems["erp"].get("1") is None
 
@@ -258,13 +267,34 @@ def test_a_refused_record_with_a_personal_field_leaves_no_empty_one(hub, systems
 RANGE = POSITIVE.replace("fields.n", 'rules.range = "low < high"\nfields.low = "lww"\nfields.high = "lww"\nfields.n', 1)
 
 
-def test_no_part_of_an_invalid_write_is_delivered(hub, systems):
+def test_no_part_of_an_invalid_write_is_delivered(hub, systems, unchecked):
     systems["erp"].put("1", n=10, name="Lamp", low=1, high=9)
-    running, values = ready(hub(RANGE)), {"name": "Desk", "low": 6, "high": 5}
-    running.node.map("item:1").update(values)
+    values = {"name": "Desk", "low": 6, "high": 5}
+    running = unchecked(ready(hub(RANGE)), RANGE, {"item:1": values})
     clock.sleep(10)
     assert running.node.get("item:1") == {"n": 10, "name": "Lamp", "low": 1, "high": 9}
     assert [letter["payload"] for letter in views.dead_letters(running.pipeline.state)] == [values]
+
+
+def test_no_part_of_a_write_with_a_value_of_the_wrong_type_is_delivered(hub, systems, unchecked):
+    systems["erp"].put("1", n=10, name="Lamp")
+    text = file('{ type = "integer" }', nodes="")
+    running = unchecked(ready(hub(text)), text, {"item:1": {"name": "Desk", "n": "many"}})
+    clock.sleep(10)
+    assert running.node.get("item:1") == {"n": 10, "name": "Lamp"} and systems["erp"].get("1", "name") == "Lamp"
+    (letter,) = views.dead_letters(running.pipeline.state)
+    assert letter["payload"] == {"name": "Desk"} and "'many' of `n` is not a whole number" in letter["reason"]
+
+
+def test_an_invalid_step_of_a_programs_counter_is_taken_back(hub, systems):
+    node = (running := ready(hub(POSITIVE))).node
+    node.map("item:1").pncounter("n").increment(3)
+    until(lambda: systems["erp"].get("1", "n") == 3)
+    running.stop()
+    node.map("item:1").pncounter("n").decrement(5)
+    store = ready(hub(POSITIVE, node=node)).pipeline.state
+    until(lambda: [letter["payload"] for letter in views.dead_letters(store)] == [{"n": -2}])
+    assert node.get("item:1")["n"] == systems["erp"].get("1", "n") == 3
 
 
 def test_the_feed_shows_only_the_fields_of_a_deleted_record(hub, systems):
@@ -405,3 +435,44 @@ def test_the_fields_of_a_concurrent_write_are_validated_together(apart, systems)
     ]
     running, maps = apart("", "1", {"n": 1, "low": 1, "high": 2}, *writes, text=text)
     assert maps == [{"n": 1, "low": -6, "high": -5}] * 3 and not list(views.dead_letters(running.pipeline.state))
+
+
+RANKED_RANGE = (
+    RANGE.replace("[systems.erp]\n", '[systems.erp]\nnodes = ["node0"]\n')
+    .replace('low = "lww"', f"low = {RANKED}")
+    .replace('name = "lww"', f"name = {RANKED}")
+)
+
+
+@pytest.mark.parametrize("meets_at", ["node0", "other nodes"])
+@pytest.mark.parametrize(
+    ("written", "is_valid"),
+    [({"low": 5, "high": 6}, True), ({"low": 0, "n": -1}, False), ({"low": 7, "name": "Desk"}, False)],
+    ids=["valid", "invalid elsewhere", "invalid in the contested field"],
+)
+def test_a_write_of_which_one_field_is_contested_counts_whole(apart, systems, written, is_valid, meets_at):
+    erp, before = systems["erp"], {"n": 1, "name": "Lamp", "low": 1, "high": 3}
+    writes = [lambda node, name: node.map(name).update(written), lambda *_: erp.put("1", **before | {"low": 2})]
+    running, maps = apart("", "1", before, *writes, text=RANKED_RANGE, meets_at=meets_at)
+    expected = before | (written if is_valid else {"low": 2})
+    assert maps == [expected] * 3 and {name: erp.get("1", name) for name in before} == expected
+    assert [letter["payload"] for letter in views.dead_letters(running.pipeline.state)] == [written] * (not is_valid)
+
+
+def test_a_dict_with_the_names_of_two_types_is_an_ordinary_value(virtual_cluster, hub, systems):
+    first, _, third = cluster = virtual_cluster(3)
+    text, value = file('"lww"'), {"map": 1, "lwwregister": 2}
+    systems["erp"].put("1", n=10)
+    running = ready(hub(text, node=first))
+    until(lambda: "item:1" in third)
+    cluster.partition(["node2"])
+    third.map("item:1").update({"n": 8})
+    clock.sleep(3)
+    systems["erp"].put("1", n=7)
+    until(lambda: first.get("item:1") == {"n": 7})
+    running.stop()
+    cluster.heal()
+    until(lambda: list(first.keys(RACES)))
+    first.map("item:1").update({"n": value})
+    ready(hub(text, node=first))
+    ends_with(value, systems, *cluster)

@@ -61,9 +61,9 @@ def test_a_deleted_map_deletes_the_rows_and_a_new_one_has_nothing_of_the_old(hub
     hub.assert_everywhere(K={"n": 5})
 
 
-def test_a_value_of_the_wrong_type_is_taken_back(hub):
+def test_a_write_with_a_value_of_the_wrong_type_is_taken_back(hub):
     hub.write_through_the_api("K", x="new", y="many")
-    hub.assert_everywhere(K=ROW | {"x": "new"})
+    hub.assert_everywhere(K=ROW)
 
 
 @pytest.mark.parametrize(("age", "rows"), [(1.5, {}), (0.5, {"K": {"x": "new"}})])

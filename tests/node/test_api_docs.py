@@ -64,6 +64,7 @@ INTERNAL = {
     "timed_keys",
     "checked_batch",
     "checked_write_encoded",
+    "set_validators",
     "count_unread",
 }  # called by handles and other internal components
 

@@ -67,19 +67,22 @@ class Validator:
         self._personal = any(field.pii for field in entity.fields.values())
         self.needed = bool(self._schema or self._rules or self._references)
 
-    def check(self, record: dict[str, Any], sent: dict[str, Any], exists: Callable[[str], bool]) -> None:
+    def check(
+        self, record: dict[str, Any], sent: dict[str, Any], exists: Callable[[str], bool], *, hides_values: bool = False
+    ) -> None:
         """Raises Violation.  `record` is the merged record with the fields that an event has `sent` laid over it."""
+        hides_values |= self._personal
         if self._schema is not None:
             for error in self._schema.iter_errors(expressions.json_form(record)):
                 place = ".".join(map(str, error.instance_path)) or "the record"
                 keyword = error.schema_path[-1] if error.schema_path else "schema"
-                detail = f"it fails `{keyword}`" if self._personal and keyword != "required" else error.message[:200]
+                detail = f"it fails `{keyword}`" if hides_values and keyword != "required" else error.message[:200]
                 raise Violation(f"The schema refuses {place}: {detail}.")
         for name, rule in self._rules.items():
             try:
                 holds = rule(record)
             except Exception as error:
-                detail = type(error).__name__ if self._personal else repr(error)
+                detail = type(error).__name__ if hides_values else repr(error)
                 raise Violation(f"The rule `{name}` raised {detail}.") from None
             if not holds:
                 raise Violation(f"The record breaks the rule `{name}`.")
@@ -87,6 +90,6 @@ class Validator:
             value = sent.get(field)
             for key in value if isinstance(value, list) else [] if value is None else [value]:
                 if not exists(f"{entity}:{key}"):
-                    shown = f"a {entity}" if self._personal else f"{entity}:{key}"
+                    shown = f"a {entity}" if hides_values else f"{entity}:{key}"
                     reason = f"`{field}` refers to {shown}, which does not exist."
                     raise Violation(reason, waits_for=f"{entity}:{key}")

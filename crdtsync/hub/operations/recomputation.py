@@ -17,7 +17,7 @@ from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.derived.records import KEY_RULE, Values, is_valid_key
 from crdtsync.hub.stages.derived.sources import LogLost, Source, stored_keys
-from crdtsync.hub.stages.merge.service_edits import comparable
+from crdtsync.hub.stages.merge.write_checks import comparable
 from crdtsync.hub.store.state import State
 from crdtsync.query.views.computation import Step
 from crdtsync.query.views.view import View

@@ -121,7 +121,7 @@ class Record(Struct):
     merged_changed: bool = False
     contested: list[str] = []  # the fields in which it has just met concurrent edits
     updates: dict[str, Any] = {}  # for its map
-    removed: tuple[str, ...] = ()  # the fields that leave its map
+    removed: tuple[str, ...] = ()  # the fields that leave its map before the `updates`, unless they are right
     delete: bool = False  # its map
     is_renamed: bool = False  # it has come to its key, or has left it
     has_only_moved: bool = False  # nothing but its movements was merged, so its map was not read

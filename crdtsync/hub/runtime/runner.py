@@ -251,6 +251,7 @@ class Hub:
 
     def _publish(self) -> None:
         pipeline = self.pipeline
+        self._validate_calls()
         if self._lacks_whole_file():
             return
         if pipeline.config.partition is None:
@@ -306,6 +307,12 @@ class Hub:
         self._receivers.configure(file, renews_tls=renews_tls)
         self._adopt()
 
+    def _validate_calls(self) -> None:
+        """Have this node refuse the programs' invalid writes, whether or not it merges."""
+        by_prefix = {f"{entity}:": merger.write_checks for entity, merger in self.pipeline.mergers.items()}
+        validators = {prefix: each.check_call for prefix, each in by_prefix.items() if each.checks_calls}
+        self.pipeline.state.bucket.set_validators(validators)
+
     def _shut_down(self) -> None:
         workers = [worker for workers in (*self._held.values(), *self._released.values()) for worker in workers]
         workers += filter(None, (self._purger, self._relay))
@@ -321,6 +328,7 @@ class Hub:
             self.partitions.stop()
         self._coordination.stop()
         self._watching.close()
+        self.pipeline.state.bucket.set_validators({})
         self.pipeline.layouts.stop_merging()
         if self.pipeline.spans:
             self.pipeline.spans.tracer.close()

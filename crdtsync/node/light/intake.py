@@ -118,6 +118,7 @@ class Intake:
         receipt = self._receipt()
         dated = DatedWrite(self._local, self._bucket, txn, write.time_ms, receipt, collected)
         ran = [dated.run(operation, write.existing) for operation in write.operations]
+        self._local.runner(self._bucket).validate(txn)
         self._trace(txn, write, Trace(self._store.core.now_ms(), False, dated.steps, dated.dots))
         self._advance(txn, write, replace(receipt, dated_us=dated.at_us, raised_ms=dated.raised_ms))
         if any(ran) or not ran:

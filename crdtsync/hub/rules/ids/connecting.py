@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from crdtsync.errors import InvalidValue
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import field_of, id_columns
 from crdtsync.hub.connector import Connector
@@ -62,5 +63,8 @@ def _set_column(
         or config.whole.entities[flow.entity].is_partitioned
     ):
         return False
-    store.bucket.map(f"{flow.entity}:{key}")[field] = value
+    try:
+        store.bucket.map(f"{flow.entity}:{key}")[field] = value
+    except InvalidValue:  # the entity's rules refuse it
+        return False
     return True

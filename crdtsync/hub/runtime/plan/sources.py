@@ -28,7 +28,7 @@ from crdtsync.hub.stages.gate import addresses, allowances
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.remapping import remap_links
-from crdtsync.hub.stages.merge.service_edits import comparable
+from crdtsync.hub.stages.merge.write_checks import comparable
 from crdtsync.hub.store import state
 
 Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known

@@ -198,6 +198,9 @@ class Committer:
             rows |= part.rows
         with batch:
             cleared = self._set_rows(rows)
+            for part in parts:
+                for name in part.removed:  # a refused write, which may have left a counter where a value belongs
+                    bucket.map(f"{part.entity}:{part.keys[0]}").remove(name)
             self._update_maps([part for part in parts if not part.delete])
             for key in cleared:
                 bucket.lwwregister(key).clear()
@@ -205,8 +208,6 @@ class Committer:
                 if part.delete:
                     bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
                     self._update_maps([part])
-                for name in part.removed:
-                    bucket.map(f"{part.entity}:{part.keys[0]}").remove(name)
                 for name, entries in part.ledgers.items():
                     add_entries(bucket.map(f"{part.entity}:{part.keys[0]}").ledger(name), entries)
             require_current_term()  # as late as possible

@@ -14,7 +14,7 @@ from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.rows import Part, Updates, field_names
-from crdtsync.hub.stages.merge.service_edits import comparable
+from crdtsync.hub.stages.merge.write_checks import comparable
 
 _decode_fields = codec.decoder(dict[str, msgspec.Raw])
 

@@ -141,7 +141,7 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     part = Part(rows, records.entity, [record.key], by_map, record.delete, True, _ledgers(record), record.is_renamed)
     part.has_only_moved = record.has_only_moved
     if record.removed and not record.delete:
-        part.removed = set(record.removed).difference(updates)
+        part.removed = {name for name in record.removed if name in updates or name not in record.merged.values}
     if record.echoed:
         part.echoed = {record.key: list(record.echoed.values())}
     return part

@@ -19,7 +19,7 @@ from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.spec import QUERY, SAGA
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.merge.service_edits import comparable
+from crdtsync.hub.stages.merge.write_checks import comparable
 from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import UNKNOWN
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind

@@ -34,10 +34,11 @@ from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, Policies, 
 from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.stages.merge.reinserted_rows import keep_shares, restart_totals, totals_of_kept_row
 from crdtsync.hub.stages.merge.remote_edits import take_remote_edits
-from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
+from crdtsync.hub.stages.merge.service_edits import ServiceEdits, restore_map
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.voided_edits import VoidedEdits
+from crdtsync.hub.stages.merge.write_checks import WriteChecks, comparable
 from crdtsync.hub.store.links import corrections
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
 from crdtsync.hub.store.links.link import Link
@@ -79,7 +80,8 @@ class Merger:
         flows = config.whole.flows_about(fields.entity.name)
         self._has_one_way_target = bool({flow.link for flow in flows} - {flow.link for flow in flows if flow.inbound})
         self._policies = Policies(specs)
-        self._service_edits = ServiceEdits(fields, self._policies, conflicts, Validator(fields.entity, config.folder))
+        self.write_checks = WriteChecks(conflicts.store, fields, Validator(fields.entity, config.folder))
+        self._service_edits = ServiceEdits(fields, self._policies, conflicts, self.write_checks)
         self._ledgers = Ledgers(fields, routes, conflicts)
         self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())

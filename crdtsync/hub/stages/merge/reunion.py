@@ -31,7 +31,7 @@ from crdtsync.hub.stages.merge.lost_updates import is_number, lost_amounts, set_
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.renaming import resealed
-from crdtsync.hub.stages.merge.service_edits import comparable
+from crdtsync.hub.stages.merge.write_checks import comparable
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import corrections, pending_writes
 from crdtsync.hub.store.links.counters import take_back_copy

@@ -6,17 +6,15 @@ The merged state has a copy of the values that the hub wrote to the record's map
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from itertools import chain
 from operator import attrgetter
 from typing import Any
 
-from crdtsync.hub.kit.deep_values import is_text_of
 from crdtsync.hub.kit.equality import equal
-from crdtsync.hub.kit.json_null import EXACT_FORMS, as_none, parsed
+from crdtsync.hub.kit.json_null import parsed
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Invalid
-from crdtsync.hub.mapping.validation import Validator
-from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.stored import read_published
@@ -26,29 +24,19 @@ from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Policies
 from crdtsync.hub.stages.merge.races import DELETED, Note, Race, notes_of
+from crdtsync.hub.stages.merge.write_checks import WriteChecks, comparable
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, next_edit
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, next_edit, time_of
 from crdtsync.hub.store.logs import dead_letters
 
 log = logging.getLogger("crdtsync.hub")
 CLOCK_TOLERANCE = 1.0  # seconds by which a write must precede a deletion to count as the earlier of the two
-BOTH_TYPES = {"map", "lwwregister"}
 UNKNOWN_CHANGE = (
     "A program has written this value without knowing of another system's change, so the hub cannot tell what it has "
     "changed. The record has all changes but the program's. Give the value that includes it."
 )
 
-
-def comparable(stored: dict[str, Any], merged: dict[str, Any]) -> dict[str, Any]:
-    """A map's values in the form that the hub's own rows have, in which sets and tuples are lists."""
-    values = {}
-    for name, value in stored.items():
-        try:
-            is_exact = type(merged.get(name)) in EXACT_FORMS and equal(parsed(merged[name]), value)
-            values[name] = merged[name] if is_exact or is_text_of(value, merged.get(name)) else plain(value)
-        except (TypeError, ValueError):
-            values[name] = value
-    return values
+Values = dict[str, Any]  # by field
 
 
 def races_in(note: Note) -> list[Race]:
@@ -65,7 +53,7 @@ def races_in(note: Note) -> list[Race]:
     return note.races if is_deletion else list(filter(is_programs, note.races))
 
 
-def restore_map(record: Record, stored: dict[str, Any]) -> None:
+def restore_map(record: Record, stored: Values) -> None:
     """Take back what a service has written to the map of a derived record."""
     values = record.merged.values
     present = comparable(stored, values)
@@ -74,15 +62,15 @@ def restore_map(record: Record, stored: dict[str, Any]) -> None:
         record.delete, record.updates = True, dict(values)
 
 
-def _has_two_types(value: Any) -> bool:
-    return isinstance(value, dict) and value.keys() == BOTH_TYPES
+def _letter_id(record: Record) -> str:
+    return "r" + state.digest(record.name)[:15]
 
 
 class ServiceEdits:
-    def __init__(self, fields: Fields, policies: Policies, conflicts: Conflicts, validator: Validator) -> None:
-        self._fields, self._policies, self._conflicts, self._validator = fields, policies, conflicts, validator
+    def __init__(self, fields: Fields, policies: Policies, conflicts: Conflicts, checks: WriteChecks) -> None:
+        self._fields, self._policies, self._conflicts, self._checks = fields, policies, conflicts, checks
 
-    def note(self, record: Record, editors: list[Editor], stored: dict[str, Any]) -> None:
+    def note(self, record: Record, editors: list[Editor], stored: Values) -> None:
         """Turn the differences between a record and its `stored` map into edits of the store."""
         merged, when = record.merged, record.cause.stored_at or record.clock.time()
         notes = notes_of(self._conflicts.store, record.name) if merged.exists else ()
@@ -90,12 +78,17 @@ class ServiceEdits:
         races = sorted((each for each in noted if each.time > merged.deleted_at), key=attrgetter("time"))
         if self._is_rest_of_deleted_map(merged, stored, races):
             stored, races = {name: stored[name] for name in stored.keys() & self._fields.ledgers}, []
-        raced = self._take_races(record, [race for race in races if race.field != DELETED])
-        # The map shows both sides of a field that is a register at one and a nested map at the other.
-        split = {race.field for race in races if _has_two_types(stored.get(race.field))}
-        for name, value in self._differences(
-            record, stored | {name: merged.values.get(name) for name in split}
-        ).items():
+        split = {race.field for race in races if self._has_two_types(record, race.field, stored)}
+        changes = self._checks.changes(stored | {name: merged.values.get(name) for name in split}, merged.values)
+        races = self._new_races(record, races)
+        accepted = self._accepted(record, races, changes or {})
+        given, edits = accepted or (Values(), Values())
+        if changes is None:
+            edits = self._deletion(merged, stored)
+        elif accepted and not merged.exists:
+            edits[EXISTS] = True
+        raced = self._take_races(record, races, given)
+        for name, value in edits.items():
             if name in raced and equal(value, raced[name]):
                 continue
             old = merged.values.get(name)
@@ -108,7 +101,7 @@ class ServiceEdits:
                 record.note_steps(STORE, merged.store_edits, [name], is_certain=True)
                 record.merged_changed, record.cause.time = True, max(record.cause.time, when)
 
-    def _is_rest_of_deleted_map(self, merged: Merged, stored: dict[str, Any], races: list[Race]) -> bool:
+    def _is_rest_of_deleted_map(self, merged: Merged, stored: Values, races: list[Race]) -> bool:
         """The fields that the hub has written meanwhile outlast a deletion, and have a note of their removal."""
         removed = {race.field for race in races if race.value(None) is None}
         # A program may also have removed each field that it knew.
@@ -117,18 +110,42 @@ class ServiceEdits:
         is_rest_hubs = rest <= removed and all(equal(stored[name], merged.values.get(name)) for name in rest)
         return bool(races) and (DELETED in removed or has_lost_fields) and is_rest_hubs
 
-    def _take_races(self, record: Record, races: list[Race]) -> dict[str, Any]:
-        """Take the writes that were made without knowing the hub's value.  Returns the values of the new ones."""
-        merged, taken = record.merged, dict[str, Any]()
-        latest, given = dict[str, Race](), dict[str, Any]()
-        for race in (each for each in races if each.field not in self._fields.ledgers):
+    def _has_two_types(self, record: Record, name: str, stored: Values) -> bool:
+        """Whether a field is a nested map at one side and a register at the other.  The record's map shows both."""
+        if not isinstance(stored.get(name), dict):
+            return False
+        nested = self._conflicts.store.bucket.map(record.name).map(name).value
+        return bool(nested) and not equal(comparable({name: nested}, record.merged.values)[name], stored[name])
+
+    def _new_races(self, record: Record, races: list[Race]) -> list[Race]:
+        """A note can outlast its merge, and another node can write it again.  Half of a write may look valid then."""
+        if not races:
+            return []
+        refused = self._conflicts.store.rows.get(state.DEAD_LETTERS + _letter_id(record), {}).get("races", ())
+        edits, skipped = record.merged.store_edits, {DELETED, *self._fields.ledgers}
+        return [
+            race
+            for race in races
+            if race.field not in skipped
+            and [race.field, race.time] not in refused
+            and (self._policies.field(race.field).merge in ACCUMULATING or time_of(edits.get(race.field)) < race.time)
+        ]
+
+    def _values_of(self, merged: Merged, races: list[Race]) -> Values:
+        given: Values = {}
+        for race in races:
             last = merged.store_edits.get(race.field)
-            latest[race.field], given[race.field] = race, race.value(given.get(race.field, last and parsed(last.value)))
-        for name, value in self._accepted(record, comparable(given, merged.values)).items():  # a rule may need them all
+            given[race.field] = race.value(given.get(race.field, last and parsed(last.value)))
+        return comparable(given, merged.values)
+
+    def _take_races(self, record: Record, races: list[Race], values: Values) -> Values:
+        """Take the writes that were made without knowing the hub's value.  Returns the values of the new ones."""
+        merged, taken, latest = record.merged, Values(), {race.field: race for race in races}
+        for name, value in values.items():
             race, last, policy = latest[name], merged.store_edits.get(name), self._policies.field(name).merge
             if policy in ACCUMULATING:
                 taken |= {name: value} if self._ask(record, race, value) else {}
-            elif last is None or last.time < race.time:
+            else:
                 merged.store_edits[name] = next_edit(policy, last, None, value, race.time, merged.deleted_at)
                 record.touch([name])
                 record.merged_changed, record.cause.time = True, max(record.cause.time, race.time)
@@ -150,53 +167,49 @@ class ServiceEdits:
         self._conflicts.add(record, slot, row | {"kind": "review", "policy": spec.merge, "link": STORE}, race.time)
         return True
 
-    def predates_deletion(self, record: Record, stored: dict[str, Any]) -> bool:
+    def predates_deletion(self, record: Record, stored: Values) -> bool:
         """Whether the map of a deleted record was written before the deletion, as by a device that was offline."""
         merged, when = record.merged, record.cause.stored_at
         if merged.exists or not when or stored.keys() <= self._fields.ledgers:
             return False
         return when + CLOCK_TOLERANCE < min(merged.deleted_at, record.clock.time())
 
-    def _differences(self, record: Record, stored: dict[str, Any]) -> dict[str, Any]:
-        merged, ledgers = record.merged, self._fields.ledgers
-        values = {name: value for name, value in stored.items() if name != EXISTS and name not in ledgers}
-        if not values:
-            kept = ledgers if stored else ()  # a movement may have followed the deletion
-            had_values = any(value is not None and name not in kept for name, value in merged.values.items())
-            return {EXISTS: False} if merged.exists and had_values else {}
-        values |= {name: None for name in merged.values if name not in stored and name not in ledgers}
-        differing = {name: new for name, new in values.items() if not equal(merged.values.get(name), new)}
-        changed = self._accepted(record, differing)
-        return changed if merged.exists or (differing and not changed) else changed | {EXISTS: True}
+    def _deletion(self, merged: Merged, stored: Values) -> Values:
+        """Return the edit of a map that has nothing but ledgers."""
+        kept = self._fields.ledgers if stored else ()  # a movement may have followed the deletion
+        had_values = any(value is not None and name not in kept for name, value in merged.values.items())
+        return {EXISTS: False} if merged.exists and had_values else {}
 
-    def _accepted(self, record: Record, values: dict[str, Any]) -> dict[str, Any]:
-        """A service's values in the fields' types.  One that does not fit is reported and overwritten."""
-        accepted = {}
-        for name, value in values.items():
-            try:
-                accepted[name] = self._fields.stored_form(record.key, name, value, record.merged.values)
-            except (Invalid, ValueError) as error:
-                self._refuse(record, [name], error)
-        if accepted and self._validator.needed:
-            try:
-                whole, sent = self._fields.unseal(record.merged.values | accepted), self._fields.unseal(accepted)
-                # A record that it refers to may be on its way, and a write to the store cannot wait for that.
-                self._validator.check(as_none(whole), sent, lambda _: True)
-            except (Invalid, ValueError) as error:
-                # The store does not keep writes apart, and half of one, such as a currency alone, is wrong.
-                self._refuse(record, list(accepted), error, accepted)
-                return {}
-        return accepted
+    def _accepted(self, record: Record, races: list[Race], changes: Values) -> tuple[Values, Values] | None:
+        """Return the values of the races and of the map's changes, typed and sealed; or None if it has refused them.
 
-    def _refuse(self, record: Record, names: list[str], error: Exception, kept: dict[str, Any] | None = None) -> None:
-        """The report has the `kept` values, since no other system has them.  Personal ones have to be sealed."""
+        They stand or fall together, since one write may have fields in both.
+        """
+        given = self._values_of(record.merged, races)
+        try:
+            self._checks.check(given | changes, record.merged.values)
+            return self._stored_forms(record, given), self._stored_forms(record, changes)
+        except (Invalid, ValueError) as error:
+            self._refuse(record, given | changes, races, error)
+            return None
+
+    def _stored_forms(self, record: Record, values: Values) -> Values:
+        held = record.merged.values
+        return {name: self._fields.stored_form(record.key, name, value, held) for name, value in values.items()}
+
+    def _refuse(self, record: Record, values: Values, races: list[Race], error: Exception) -> None:
+        """The report has the values, since no other system has them."""
         log.warning("%s: the hub ignores a write through the API: %s", record.name, error)
+        names, kept = list(values), Values()
+        for name, value in values.items():
+            with suppress(Invalid, ValueError):  # the reason has a value that does not fit its type
+                kept |= self._stored_forms(record, {name: value})
         reason = f"The hub has taken back a program's write of {', '.join(names)}. {error}"
-        about = {"entity": record.entity, "key": record.key, "reason": reason, "payload": kept}
-        letter = dead_letters.letter("r" + state.digest(record.name)[:15], record.clock.time(), "report", STORE, None)
-        record.rows[state.DEAD_LETTERS + letter["id"]] = letter | about
-        # The merge overwrites only the record's fields.  Any other would stay, in clear text, and be refused again.
-        record.removed = (*record.removed, *(name for name in names if name not in record.merged.values))
+        about = {"entity": record.entity, "key": record.key, "reason": reason, "payload": kept or None}
+        letter = dead_letters.letter(_letter_id(record), record.clock.time(), "report", STORE, None, **about)
+        record.rows[state.DEAD_LETTERS + letter["id"]] = letter | {"races": [[each.field, each.time] for each in races]}
+        # The merge overwrites only the record's own fields, and no counter or set.  The rest would be refused again.
+        record.removed = (*record.removed, *names)
 
     def _is_merge_result(self, merged: Merged, editors: list[Editor], name: str, value: Any) -> bool:
         """Whether a value is the merge of the systems' edits: then another hub wrote it, during a partition."""
