@@ -1,11 +1,11 @@
 # The loop over a ledger's movements. `datatypes/ledger.py` has their format.
 
 
-def movements_between(list rows not None, after, until, winner):
-    """Return the live rows with `after` < time <= `until` and their sum, and the number and latest time of all.
+def movements_after(list rows not None, after, winner):
+    """Return the live rows with a time later than `after` and their sum, and the number and latest time of all.
 
-    `winner(image)` returns (revision, time, amount) of a row with concurrent versions or unusual numbers. `until` may be
-    None for no limit, and the latest time is None if no row is live.
+    `winner(image)` returns (revision, time, amount) of a row with concurrent versions or unusual numbers. The latest
+    time is None if no row is live.
     """
     cdef list found = []
     cdef Py_ssize_t at, live = 0
@@ -27,7 +27,7 @@ def movements_between(list rows not None, after, until, winner):
         live += 1
         if latest is None or time > latest:
             latest = time
-        if time > after and (until is None or time <= until):
+        if time > after:
             found.append(rows[at])
             total += amount
     return found, total, live, latest

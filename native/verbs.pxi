@@ -5,18 +5,18 @@ cdef class VerbRunner:
     """The loop of crdtsync.node.operations.OperationRunner, which has the methods for the verbs that need the node."""
     cdef public bint _is_conditional  # whether the running batch depends on what its caller has read
     cdef ExpiryRules rules
-    cdef object check_field, expanded, at_node, post, fold
+    cdef object check_field, expanded, at_node, post
     cdef frozenset conditional
     cdef bytes bounded_code
     cdef Py_ssize_t bytes_max
 
     def __init__(
-        self, ExpiryRules rules not None, check_field, expanded, Py_ssize_t bytes_max, *, at_node, post, fold,
+        self, ExpiryRules rules not None, check_field, expanded, Py_ssize_t bytes_max, *, at_node, post,
         frozenset conditional not None, bytes bounded_code not None,
     ):
         """`bytes_max` limits a batch. The keyword arguments tell the verbs apart that the subclass has to see."""
         self.rules, self.check_field, self.expanded, self.bytes_max = rules, check_field, expanded, bytes_max
-        self.at_node, self.post, self.fold = at_node, post, fold
+        self.at_node, self.post = at_node, post
         self.conditional, self.bounded_code = conditional, bounded_code
 
     cpdef _run_each(self, TxnState txn, list operations, Py_ssize_t number):
@@ -58,6 +58,6 @@ cdef class VerbRunner:
             self.rules.settle(txn, place, verb)
         if place.levels and verb.writes:
             self.check_field(txn, place)
-        if verb is self.fold or place.code == self.bounded_code:
-            return (<object>self)._run_in_cluster(txn, verb, place, argument, is_timed)
+        if place.code == self.bounded_code:
+            return (<object>self)._run_with_escrow(txn, verb, place, argument, is_timed)
         return self.rules.run(verb, txn, place, argument) if is_timed else verb.run(txn, place, argument)

@@ -12,9 +12,9 @@ A count that is dated in the future would hide every movement until then. So the
 although it is earlier. A movement that is dated in the future would outlast every count until then, so a count on a
 member gives it a new date. An edge node does neither, because its own clock may be the wrong one.
 
-A fold replaces old movements with a count, so it would hide a movement that arrives after it, and forget an id that is
-posted again. It therefore spares the movements of the last `KEEP` seconds, and ends before the time at which a replica
-was last known to be in step.
+Only a movement's row tells a late movement from a repeated one, so no sum may replace it. A fold removes just the
+movements that the count has superseded, and needs no other replica's consent for that. It spares those of the last
+`KEEP` seconds, since a retry that has no time is recognised by its id alone.
 
 `Total` keeps the sum of the movements up to date, so that reading does not scan them.
 """
@@ -22,7 +22,7 @@ was last known to be in step.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import islice
 from operator import itemgetter
@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import VALUES, movements_between, rows_remove, values_set
+from crdtsync.kernels import VALUES, movements_after, rows_remove, values_set
 from crdtsync.rows import times, values
 from crdtsync.rows.amounts import STEP_MAX
 from crdtsync.rows.keys import Place, check_name
@@ -55,11 +55,10 @@ COUNT_TAIL, MOVEMENT_TAIL = bytes([VALUES]) + b"c", bytes([VALUES]) + b"m"
 SUM_TAIL = bytes([VALUES]) + b"s"  # never stored: the synthetic row in which `Total` sums up the movements
 NEVER = times.SECONDS_MIN * 1_000_000  # earlier than every valid time
 SKEW_MAX = 60_000_000  # a time that is further ahead of a member's clock comes from a wrong clock
-KEEP = 30 * 86_400  # s of movements that a fold spares by default, for retries and for devices without a lease
+KEEP = 30 * 86_400  # s of movements that a fold spares by default
 # The encoding of an aware datetime: the extension's header, the wall-clock time and the offset, in microseconds.
 INSTANT, INSTANT_HEAD = struct.Struct(">2sqq"), bytes([0xD8, AWARE])
 INSTANTS = range(NEVER + 1, times.SECONDS_MAX * 1_000_000)
-RowTest = Callable[[bytes], bool]
 
 
 class Count(NamedTuple):
@@ -96,13 +95,9 @@ def _with_movements(rows: list[Row]) -> Iterator[tuple[Row, Sequence[int]]]:
     return filter(itemgetter(1), zip(rows, _movements(rows), strict=True))
 
 
-def _between(rows: list[Row], after: int, until: int | None = None) -> tuple[list[Row], int, int, int | None]:
-    """Return the movements with `after` < time <= `until` and their sum, and the number and latest time of all."""
-    return movements_between(rows, after, until, _movement_of)
-
-
-def _movements_between(txn: Txn, place: Place, after: int, until: int | None = None) -> list[Row]:
-    return [row for rows in slices_below(txn, place.prefix + MOVEMENT_TAIL) for row in _between(rows, after, until)[0]]
+def _after(rows: list[Row], after: int) -> tuple[list[Row], int, int, int | None]:
+    """Return the movements that follow a time and their sum, and the number and latest time of all."""
+    return movements_after(rows, after, _movement_of)
 
 
 def _winner(versions: list[Any]) -> Movement:
@@ -193,7 +188,8 @@ def _count(txn: Txn, place: Place, level: Any, at: Any) -> None:
 
 def _backdate(txn: Txn, place: Place, beyond: int, to: int) -> None:
     """Give another time to the movements that are dated `beyond` a time."""
-    for (rowkey, _), (revision, _, amount) in _with_movements(_movements_between(txn, place, beyond)):
+    ahead = [row for rows in slices_below(txn, place.prefix + MOVEMENT_TAIL) for row in _after(rows, beyond)[0]]
+    for (rowkey, _), (revision, _, amount) in _with_movements(ahead):
         put_value(txn, rowkey, values.encode([revision + 1, to, amount]))
 
 
@@ -202,36 +198,22 @@ def _now(txn: Txn, place: Place) -> int:
     return max(txn.now_us(), _count_of(txn.get(place.prefix + COUNT_TAIL)).at + 1)
 
 
-def fold(txn: Txn, place: Place, arguments: list[bytes], is_stable: RowTest | None = None) -> str | None:
-    """Run one step of replacing the movements up to a given time with a count.
+def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
+    """Run one step of removing the movements up to a given time that the count has superseded.
 
-    The first step (cursor None) writes the count. Returns the cursor for the next step, or None when done.
-    `is_stable` says whether every replica has a row, and has delivered what it wrote before it got that row. It is
-    None if there is no other replica.
+    The first step has the cursor None. Returns the cursor for the next step, or None when done.
     """
     with_keep = [*arguments, values.encode(KEEP)] if len(arguments) == 2 else arguments
     before, cursor, keep = arguments_of(with_keep, "before", "cursor", "keep")
     until = min(times.instant_us(before, "before"), txn.now_us() - times.duration_us(keep, "keep"))
     head, counted = place.prefix + MOVEMENT_TAIL, _count_of(txn.get(place.prefix + COUNT_TAIL))
-    if cursor is None and counted.at < until:
-        counted = _put_folded_count(txn, place, counted, until, is_stable)
-    rows = txn.scan(head, b"" if cursor is None else head + check_id(cursor), SLICE)
-    rows_remove(txn, _between(rows, NEVER, min(until, counted.at))[0])
+    start = b"" if cursor is None else head + check_id(cursor)
+    if not NEVER < counted.at <= txn.now_us() + SKEW_MAX:  # an earlier count can replace one from the future
+        return None
+    rows = txn.scan(head, start, SLICE)
+    spared = set(_after(rows, min(until, counted.at))[0])
+    rows_remove(txn, [row for row in _after(rows, NEVER)[0] if row not in spared])
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
-
-
-def _put_folded_count(txn: Txn, place: Place, counted: Count, until: int, is_stable: RowTest | None) -> Count:
-    """Add the movements up to a time to the count, as far as no replica can still have one. Return the new count."""
-    now, movements = txn.now_us(), _movements_between(txn, place, NEVER)
-    if is_stable is not None:  # what a replica has yet to send happened after the latest movement that all have
-        stable = [row for row in _between(movements, NEVER, now)[0] if is_stable(row[1])]
-        latest = _between(stable, NEVER)[3]
-        until = NEVER if latest is None else min(latest, until)
-    older, amount, _, _ = _between(movements, counted.at, until)
-    if older:
-        counted = Count(until, check_amount(counted.level + amount, "level"))
-        put_value(txn, place.prefix + COUNT_TAIL, values.encode(list(counted)))
-    return counted
 
 
 def load(txn: Txn, place: Place, payload: bytes) -> None:
@@ -284,7 +266,7 @@ class Total:
         return True
 
     def _add(self, sign: int, rows: list[Row]) -> None:
-        _, moved, live, latest = _between(rows, self.count.at)
+        _, moved, live, latest = _after(rows, self.count.at)
         self._live, self.moved = self._live + sign * live, self.moved + sign * moved
         if latest is not None:
             self._latest = max(self._latest, latest)

@@ -35,11 +35,10 @@ class Ledger(Handle):
         self._write(ledger.COUNT, self._place, self._arguments(level, self._instant(at)))
 
     def fold(self, before: Instant, *, keep: Duration | None = None) -> None:
-        """Replace the movements up to `before` with a count, to free their space. The value stays the same.
+        """Remove the movements up to `before` that the latest count has superseded. The value stays the same.
 
-        It spares the movements of the last `keep` (default: 30 days), so that a retry is still recognised, and those
-        from the time since a member, or an edge node with a lease, was last in step. The other ids are forgotten, and
-        a movement that is posted later with such a time has no effect. Raises BatchMisuse inside a batch.
+        It spares those of the last `keep` (default: 30 days), so that a retry is still recognised. A removed id counts
+        again if it is posted without `at`, or with a time after the count. Raises BatchMisuse inside a batch.
         """
         cursor = self._fold_step(before, None, keep)
         while cursor is not None:

@@ -78,9 +78,9 @@ class Retention(Table):
     event_ids: Seconds = Seconds(2 * 86_400)
     """How long it keeps the event ids by which it recognises an event that arrives twice."""
     movements: Seconds = Seconds(30 * 86_400)
-    """How long it keeps the single movements of a stock level, which it then replaces by one count. If the flow has
-    `movements.at`, this also limits the notes that keep an order from being booked twice. See
-    docs/evaluate/maturity.md#counters-and-expiry."""
+    """How long it keeps the movements of a stock level. If the flow has `movements.at`, this also limits the notes
+    that keep an order from being booked twice. It keeps both for longer, until a stock-take has superseded the
+    movements."""
     changes: Seconds = Seconds(7 * 86_400)
     """How long it keeps the change log. If a one-way flow's next change has expired, the hub sends it all records
     again. Changes that a mirror has yet to get stay beyond this limit and the next, unless the mirror is paused or has

@@ -12,7 +12,7 @@ from crdtsync.datatypes.removal import DELETE_STEP
 from crdtsync.errors import CrdtsyncError, InvalidValue
 from crdtsync.handles.base import Operation
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import VerbRunner, row_covered
+from crdtsync.kernels import VerbRunner
 from crdtsync.replication.peers import MEMBER
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
@@ -38,7 +38,7 @@ class OperationRunner(VerbRunner):
         self._guard = FieldGuard()
         super().__init__(
             expiry.RULES, self._guard.check, FAST.expanded, local.batch_bytes_max, at_node=conditions.at_node,
-            post=ledger.POST, fold=ledger.FOLD, conditional=CONDITIONAL, bounded_code=bounded.CODE,
+            post=ledger.POST, conditional=CONDITIONAL, bounded_code=bounded.CODE,
         )  # fmt: skip
 
     def run(self, verb: Verb, place: Place, argument: Any, txn: Txn) -> None:
@@ -101,13 +101,9 @@ class OperationRunner(VerbRunner):
             ledger.put_movement(txn, place, *movement)
         return first + len(posts) - 1
 
-    def _run_in_cluster(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:
-        """Run a fold, or an operation on a bounded counter. Both depend on what the other members have."""
-        if verb is ledger.FOLD:
-            verb = verb._replace(run=partial(ledger.fold, is_stable=self._stability_test()))
+    def _run_with_escrow(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:
+        """Run an operation on a bounded counter, which depends on what the other members have."""
         run = partial(expiry.run, verb) if has_deadline else verb.run
-        if place.code != bounded.CODE:
-            return run(txn, place, argument)
         with self._escrow.operation(self.name, verb, place, argument):
             return run(txn, place, argument)
 
@@ -124,20 +120,6 @@ class OperationRunner(VerbRunner):
             locks.check((self.name, key), argument)
         if condition is conditions.UNLOCK:
             locks.release((self.name, key), argument)
-
-    def _stability_test(self) -> ledger.RowTest | None:
-        """Return a test for the rows that every replica is known to have, or None if this one is the only one."""
-        engine, store = self._local.engine, self._store
-        if engine is None:
-            return None
-        if store.config.is_edge:  # it learns of the others only through the GC horizon
-            stable = store.buckets.expand(self.name, store.buckets.floor(self.name))
-        elif (holders := engine.gc.holders_of(self.name)).is_alone:
-            return None
-        else:
-            stable = holders.stable
-        by_index = store.core.actors.to_indexes(stable)
-        return lambda image: row_covered(image, by_index)
 
     def check_state(self) -> None:
         """Raise if the node's membership state or its placement forbids writes. Needs the store lock."""

@@ -68,7 +68,9 @@ def test_ranked_registers_and_the_ledger(run):
             await record.minregister("min").set(value)
             await record.fwwregister("first").set(value)
             await record.ledger("stock").post(str(value), value, at=value)
-        await record.ledger("stock").fold(2)
+        await record.ledger("stock").count(3, at=2)
+        await record.ledger("stock").fold(3)
+        assert [entry.get("id") for entry in await record.ledger("stock").entries()] == [None, "3"]
         assert await record.value() == {"ranked": "3", "max": 3, "min": 1, "first": 2, "stock": 6}
         assert await record.rankedregister("ranked").rank() == 3
         assert (await record.ledger("stock").counted_at()).timestamp() == 2

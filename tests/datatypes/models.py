@@ -105,10 +105,8 @@ class Ledger:
             new = (now if argument[1] is None else times.instant_us(argument[1]), argument[0])
             return {None: new} if new[0] >= count[0] and new != count else {}
         if verb == "fold":
-            until = times.instant_us(argument[0])
-            old = {id: movement for id, movement in movements.items() if movement[1] <= until}
-            amounts = [amount for _, at, amount in old.values() if at > count[0]]
-            return dict.fromkeys(old) | ({None: (until, count[1] + sum(amounts))} if amounts else {})
+            until = min(times.instant_us(argument[0]), count[0])
+            return dict.fromkeys(id for id, movement in movements.items() if movement[1] <= until)
         id, amount, at = argument if verb == "post" else argument[0].values()
         revision, known_at, known_amount = movements.get(id, (-1, now, None))
         at = known_at if at is None else times.instant_us(at)

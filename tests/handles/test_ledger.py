@@ -40,28 +40,54 @@ def test_the_latest_count_supersedes_earlier_movements(stock):
     assert stock.value == 8
 
 
+def test_after_a_fold_a_late_movement_counts_and_a_repeated_one_does_not(stock):
+    now = time.time()
+    stock.post("counted", -20, at=now - 91 * DAY)
+    stock.count(100, at=now - 90 * DAY)
+    stock.post("old", -10, at=now - 40 * DAY)
+    stock.fold(now)
+    stock.post("late", -2, at=now - 50 * DAY)
+    assert stock.value == 88
+    stock.post("old", -10)
+    stock.post("old", -10, at=now)
+    stock.post("counted", -20, at=now - 91 * DAY)
+    assert stock.value == 88
+
+
 def test_folding_keeps_the_value_and_frees_the_movements(node):
     stock = node.ledger("stock")
     with node.batch():
         for at in range(1, 2501):
             stock.post(f"m{at}", 2, at=at)
-    stock.fold(2400)
+    stock.fold(2500)
+    assert (len(stock.entries), stock.counted_at) == (2500, None)
+    stock.count(50, at=2400)
+    stock.fold(2300)
+    assert (stock.value, len(stock.entries)) == (250, 1 + 200)
+    stock.fold(2500)
+    assert (stock.value, len(stock.entries), stock.counted_at.timestamp()) == (250, 1 + 100, 2400)
     stock.post("m1", 2, at=1)
-    assert stock.value == 5000
-    assert len(node.bucket("default").view(stock._place, "dump")) == 1 + 100 + 1
+    assert stock.value == 250
 
 
-def test_a_fold_spares_the_movements_that_may_be_retried_or_late(stock):
+def test_a_fold_spares_the_movements_that_may_be_retried(stock):
     now = time.time()
-    stock.count(100, at=now - 90 * DAY)
     stock.post("old", -10, at=now - 31 * DAY)
-    stock.post("recent", -1)
+    stock.post("recent", -1, at=now - 29 * DAY)
+    stock.count(100)
     stock.fold(now + DAY)
     stock.post("recent", -1)
-    stock.post("from a browser", -2, at=now - 29 * DAY)
-    assert (stock.value, [entry.get("id") for entry in stock.entries]) == (87, [None, "from a browser", "recent"])
+    assert (stock.value, [entry.get("id") for entry in stock.entries]) == (100, [None, "recent"])
     stock.fold(now + DAY, keep=timedelta(days=1))
-    assert (stock.value, [entry.get("id") for entry in stock.entries]) == (87, [None, "recent"])
+    assert (stock.value, len(stock.entries)) == (100, 1)
+
+
+def test_a_count_from_a_fast_clock_lets_no_movement_be_folded(stock):
+    stock.post("sale", -2, at=20)
+    stock.count(50, at=time.time() + DAY)
+    stock.fold(30)
+    stock.count(10, at=10)
+    assert stock.value == 8
 
 
 @pytest.mark.long

@@ -10,7 +10,6 @@ from crdtsync.hub.connectors.standard_webhooks import Verifier
 from crdtsync.hub.operations import views
 from crdtsync.hub.runtime.upkeep.retention import Retainer
 from crdtsync.hub.store import state
-from crdtsync.node.operations import OperationRunner
 from tests.hub.clock import clock
 from tests.hub.helpers import until, worker_for
 from tests.hub.test_operations import KEY
@@ -45,36 +44,6 @@ def test_logs_expire_and_open_conflicts_and_dead_letters_stay(hub, systems, monk
     for days, kept in ((0, 5), (2, 4), (31, 2), (900, 2)):
         sweep(running.pipeline, days, monkeypatch)
         assert [bool(count(*place)) for place in places] == [False] * (5 - kept) + [True] * kept
-
-
-def test_old_movements_are_folded_but_not_in_a_ledger_without_a_count(hub, systems):
-    systems["erp"].put("A", "products", name="Kettle", on_hand=10)
-    systems["erp"].put("B", "products", name="Cup")
-    running = hub('[hub.retention]\nmovements = "300ms"\n' + TWO_WAY.replace("sign = -1", 'sign = -1, at = "placed"'))
-    counted, uncounted = (running.node.map(f"product:{key}").ledger("stock") for key in "AB")
-    until(lambda: systems["cache"].get("A", "stock") == 10, 10)
-    opening = counted.counted_at
-    systems["shop"].put(
-        1, "orders", placed=clock.time(), lines=[{"id": key, "sku": key, "quantity": 3} for key in "AB"]
-    )
-    until(lambda: counted.counted_at > opening and not count(running.pipeline.state.rows, state.DOCUMENTS), 10)
-    assert (counted.value, systems["cache"].get("A", "stock"), uncounted.counted_at) == (7, 7, None)
-
-
-def test_a_document_is_remembered_while_the_store_spares_its_movement(hub, systems, monkeypatch):
-    is_in_step = False
-    monkeypatch.setattr(OperationRunner, "_stability_test", lambda runner: lambda row: is_in_step)
-    systems["erp"].put("A", "products", name="Kettle", on_hand=10)
-    running = hub('[hub.retention]\nmovements = "300ms"\n' + TWO_WAY.replace("sign = -1", 'sign = -1, at = "placed"'))
-    stock, rows = running.node.map("product:A").ledger("stock"), running.pipeline.state.rows
-    until(lambda: stock.value == 10, 10)
-    systems["shop"].put(1, "orders", placed=clock.time(), lines=[{"id": "A", "sku": "A", "quantity": 3}])
-    until(lambda: stock.value == 7, 10)
-    clock.sleep(1)
-    assert len(stock.entries) == 2 and count(rows, state.DOCUMENTS) == 1
-    is_in_step = True
-    until(lambda: len(stock.entries) == 1 and not count(rows, state.DOCUMENTS), 10)
-    assert stock.value == 7
 
 
 def test_an_event_is_replayed_when_the_record_that_it_refers_to_arrives(hub, systems):

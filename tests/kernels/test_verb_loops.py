@@ -17,13 +17,13 @@ ROWKEY = st.tuples(st.sampled_from([b"a", b"ab", b"b"]), st.sampled_from([b"l", 
 )
 
 
-@given(st.lists(st.none() | st.lists(NUMBER, min_size=3, max_size=3), max_size=6), NUMBER, st.none() | NUMBER)
-def test_movements_between(movements, after, until):
+@given(st.lists(st.none() | st.lists(NUMBER, min_size=3, max_size=3), max_size=6), NUMBER)
+def test_movements_after(movements, after):
     payloads = [None if each is None else values.encode(each) for each in movements]
     rows = [(b"%d" % at, kernels.values_set(None, 1, 1, payload)) for at, payload in enumerate(payloads)]
     live = [(row, *each[1:]) for row, each in zip(rows, movements, strict=True) if each is not None]
-    within = [(row, amount) for row, at, amount in live if at > after and (until is None or at <= until)]
-    assert kernels.movements_between(rows, after, until, lambda image: siblings(image)[0]) == (
+    within = [(row, amount) for row, at, amount in live if at > after]
+    assert kernels.movements_after(rows, after, lambda image: siblings(image)[0]) == (
         [row for row, _ in within],
         sum(amount for _, amount in within),
         len(live),

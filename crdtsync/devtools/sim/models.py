@@ -114,13 +114,6 @@ def _keep(best: Callable[[list[int]], int]) -> Model:
 # ---- ledgers: the state is {id: {"amount": ..., "at": ...}, None: {"level": ..., "at": ...}}
 
 
-def level_of(state: Any) -> int:
-    """Return the latest count plus the movements after it."""
-    count = state.get(None)
-    later = [entry for id, entry in state.items() if id is not None and (count is None or entry["at"] > count["at"])]
-    return int((count["level"] if count else 0) + sum(entry["amount"] for entry in later))
-
-
 def _default_time(txn: Txn, state: Any) -> Any:
     now = times.datetime_of(txn.now_us())
     return max(now, state[None]["at"] + timedelta(microseconds=1)) if None in state else now
@@ -146,12 +139,10 @@ def _count(txn: Txn, before: Any, given: Any) -> Any:
 
 
 def _fold(txn: Txn, before: Any, given: Any) -> Any:
-    until, count = given[0], before.get(None)
-    old = {id: entry for id, entry in before.items() if id is not None and entry["at"] <= until}
-    kept = {id: entry for id, entry in before.items() if id not in old}
-    if any(count is None or entry["at"] > count["at"] for entry in old.values()):
-        kept[None] = {"level": level_of(old | {None: count}), "at": until}
-    return kept
+    if None not in before or before[None]["at"] > times.datetime_of(txn.now_us() + ledger.SKEW_MAX):
+        return before
+    until = min(given[0], before[None]["at"])
+    return {id: entry for id, entry in before.items() if id is None or entry["at"] > until}
 
 
 # ---- bounded counters: the state is {node name: rights}. stock.py checks reservations and transfers.

@@ -14,7 +14,7 @@ from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.commerce.preset import section
 from crdtsync.hub.commerce.stock.accounts import follow_rename
 from crdtsync.hub.commerce.stock.levels import LevelWrites
-from crdtsync.hub.commerce.stock.posted import Posted
+from crdtsync.hub.commerce.stock.old_documents import OldDocuments
 from crdtsync.hub.rules.extension import Extension, Shorthand
 
 COMMERCE = Extension(
@@ -28,7 +28,7 @@ COMMERCE = Extension(
     page_reader=Documents,
     record_follower=Follower,
     follow_rename=follow_rename,
-    posted_at=Posted.time_of,
+    old_documents=lambda store, routes, cutoff: OldDocuments(store, routes, cutoff).may_forget,
     level_planner=LevelWrites,
     doomed_parts=doomed_variations,
     document_parts=lambda config, store, entity: WholeDocuments(config, store).parts_of(entity),

@@ -32,7 +32,7 @@ def counted_at(work: Work, record: Record, names: Collection[str]) -> float:
 
 
 def folded_times(work: Work, record: Record, names: Collection[str]) -> tuple[float, float]:
-    """A movement after the first of these times, and up to the second, may be in a count that retention has made."""
+    """A movement after the first of these times, and up to the second, may be in a count that replaced movements."""
     return max(LONG_AGO, *(record.merged.time_of(name) for name in names)), counted_at(work, record, names)
 
 

@@ -105,7 +105,8 @@ class Extension(FileExtension):
     page_reader: Callable[[HubConfig, Sequence[Route], Mapping[str, Reader]], PageReader]  # for a system's routes
     record_follower: Callable[[HubConfig, Mapping[str, Route]], RecordFollower]
     follow_rename: Callable[[Work, Route, Record, Record], None]  # a link has moved from one record to the other
-    posted_at: Callable[[Any], float]  # of a row under `state.DOCUMENTS`, for retention
+    # Returns a test for the rows under `state.DOCUMENTS` that may be deleted, if what is from before a time is old.
+    old_documents: Callable[[State, Mapping[str, Route], float], Callable[[Any], bool]]
     # -- from a record to a write.  `FlowParts` in `stages/outbound/delivery.py` has the rest
     level_planner: Callable[[Route], LevelPlanner]
     # The references of the rows that a shop deletes together with those of these records, by their route.

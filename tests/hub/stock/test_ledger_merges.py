@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.stages.merge import posts, renaming
+from crdtsync.hub.stages.merge import posts
 from tests.hub.clock import clock
 from tests.hub.driven import hub_file
 from tests.hub.helpers import flow
@@ -158,8 +158,7 @@ def test_an_opening_count_replaces_a_count_that_a_backfill_has_found(driven, ord
     assert level(hub) == 50
 
 
-def test_a_rename_takes_the_movements_along_and_later_ones_follow(driven, monkeypatch):
-    monkeypatch.setattr(renaming, "MOVEMENTS_MAX", 2)
+def test_a_rename_takes_the_movements_along_and_later_ones_follow(driven):
     hub = start(driven)
     hub.s.read(sale(hub, 1), sale(hub, 1), sale(hub, 1))
     hub.a.read(hub.a.move("K", "M"))

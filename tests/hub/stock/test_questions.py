@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from crdtsync import Ledger
 from crdtsync.errors import DiskFull
 from crdtsync.hub.operations import views
 from crdtsync.hub.recovery.restored_hub import RESTORED
@@ -103,6 +104,21 @@ def test_a_count_that_is_dated_at_the_end_of_its_second_and_a_tills_sale(world):
     world.sleep(1)
     world.erp("items", sku="A", stock=70)
     assert (world.level(), world.conflicts()) == (70, [])
+
+
+@pytest.mark.parametrize("fraction", [0.5, 0.999])
+def test_a_sale_long_after_a_count_reads_no_whole_ledger(world, shop, monkeypatch, fraction):
+    world.sleep(10)
+    world.erp("items", sku="A", stock=80, event={"time": time.time() // 1 - 5 + fraction})
+    world.sync()
+    monkeypatch.setattr(Ledger, "entries", property(lambda _: pytest.fail("It reads all entries.")))
+    shop.sell("A", 2)
+    world.sync()
+    world.sleep(31 * 86_400)
+    world.node.map("item:A").ledger("stock").post("till", -3)
+    world.merge()
+    world.sync()
+    assert (world.level(), shop.level("A")) == (75, 75)
 
 
 @pytest.mark.parametrize("is_order_first", [False, True])

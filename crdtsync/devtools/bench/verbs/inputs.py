@@ -58,6 +58,10 @@ STARTS = {
     "ledger": Start(
         "with s.batch(): [s.ledger(k).post(each, 1, at=1e9) for each in many]", "SET k n; HSET k+'#' *each_with(many,1)"
     ),
+    "counted ledger": Start(
+        "with s.batch(): [s.ledger(k).post(each, 1, at=1e9) for each in many]; s.ledger(k).count(n)",
+        "SET k n; HSET k+'#' *each_with(many,1)",
+    ),
     "gset": Start("s.gset(k).update(many)", "SADD k *many"),
     "orset": Start("s.orset(k).update(many)", "SADD k *many"),
     "sets": Start(redis="SADD k *many; SADD k2 e 0"),

@@ -67,7 +67,7 @@ STORE = [
     *of("boundedcounter", "rights", "GET k", "get(k, 'type=@&view=rights')", holds="[*result.values()] == [7]"),
     *of("ledger", "post('id', 2)", "EVALSHA book 2 k k+'#' 'id' 2", "post(k, '@.post', ['id', 2, None])"),
     *of("ledger", "count(2)", "SET k 2", "post(k, '@.count', [2, None])"),
-    *of("ledger", "fold(1.1e9)", "DEL k+'#'", "post(k, '@.fold', [1.1e9, None])", holds="True"),
+    *of("ledger", "fold(1.1e9)", "DEL k+'#'", "post(k, '@.fold', [1.1e9, None])", "counted ledger", holds="True"),
     *of("ledger", "counted_at", "GET k2", "get(k, 'type=@&view=counted_at')"),
     *of("ledger", "entries", "HGETALL k+'#'", holds="len(result) == n"),
     # Registers and flags

@@ -33,6 +33,7 @@ from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.recovery.lost_time import time_of_document, undated_since
 from crdtsync.hub.rules.extension import BulkReader
 from crdtsync.hub.spec import HubConfig, Movements
+from crdtsync.hub.stages.merge.tied_movements import may_be_tied
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import INITIAL, Time
 
@@ -234,7 +235,8 @@ class MovementReader(BulkReader):
         """A failure between a post and the merge loses the question about a movement in the second of a count."""
         record, ledger = work.record(self._flow.entity, line.key), self._locations.ledger(line.location)
         counted = record.merged.time_of(ledger)
-        if counted // 1 == line.time and counted < posted.changed_at < math.inf and not is_deleted(record):
+        is_tied = counted // 1 == line.time // 1 and may_be_tied(line.time, counted)
+        if is_tied and counted < posted.changed_at < math.inf and not is_deleted(record):
             record.touch(())
             record.caused_by(arrival, self._flow.system)
             record.note_movement(ledger, 0, line.time)

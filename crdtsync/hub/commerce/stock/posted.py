@@ -51,10 +51,6 @@ class Posted(Struct, array_like=True):
         version, current, changed_at, lines = row
         return cls(version, current, changed_at, [PostedLine(*line) for line in lines])
 
-    @classmethod
-    def time_of(cls, row: list[Any]) -> float:
-        return cls.of(row).changed_at
-
     def row(self) -> list[Any]:
         return [self.version, self.current, self.changed_at, [line.row() for line in self.lines]]
 

@@ -6,13 +6,12 @@ import logging
 import math
 from collections.abc import Callable
 from functools import partial
-from itertools import islice
+from itertools import islice, product
 from operator import itemgetter
 from typing import Any
 
 from crdtsync.hub.config.mirrors import may_be_mirror
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.runtime.upkeep.erased_keys import hide_erased_keys
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -147,43 +146,32 @@ class Retainer:
 
     def _expire(self, worker: Worker, prefix: str, time_of: Callable[[Any], float], cutoff: float) -> Steps[None]:
         """Delete the rows whose time is before the cutoff."""
+        return self._delete(worker, prefix, lambda row: time_of(row) < cutoff)
+
+    def _delete(self, worker: Worker, prefix: str, is_expired: Callable[[Any], bool]) -> Steps[None]:
         rows = self._store.rows
         for some in chunks(rows.items(prefix), SLICE):
-            if old := [prefix + name for name, row in some if time_of(row) < cutoff]:
+            if old := [prefix + name for name, row in some if is_expired(row)]:
                 with self._pipeline.lock:
-                    old = [key for key in old if (row := rows.get(key)) and time_of(row) < cutoff]
+                    old = [key for key in old if (row := rows.get(key)) and is_expired(row)]
                     rows.delete_all(old)
             yield REST
             if worker.stopping:
                 break
 
     def _movements(self, worker: Worker) -> Steps[None]:
-        """Ledgers first: a document that is forgotten while its movements still count could be posted twice."""
-        entities = {
-            name: merger.fields.stored_ledgers
-            for name, merger in self._pipeline.mergers.items()
-            if merger.fields.ledgers
-        }
-        cutoff = folded_until = self._pipeline.clock.time() - self._keep.movements
+        """A fold changes no level, so it needs no lock."""
+        pipeline = self._pipeline
+        if (cutoff := pipeline.clock.time() - self._keep.movements) <= 0:
+            return
+        mergers = pipeline.mergers.items()
+        entities = {name: sorted(merger.fields.stored_ledgers) for name, merger in mergers if merger.fields.ledgers}
         for entity, ledgers in entities.items():
             for keys in chunks(record_keys(self._store, entity), SLICE):
-                for key in keys:
-                    folded_until = min(folded_until, self._fold(entity, key, ledgers, cutoff))
+                for key, name in product(keys, ledgers):
+                    self._store.bucket.map(f"{entity}:{key}").ledger(name).fold(cutoff, keep=0)
                 yield REST
                 if worker.stopping:
                     return
-        yield from self._expire(worker, state.DOCUMENTS, extension_of(self._pipeline.config).posted_at, folded_until)
-
-    def _fold(self, entity: str, key: str, ledgers: frozenset[str], cutoff: float) -> float:
-        """Return the time before which no movement counts any more. The store spares some while a node is away."""
-        bucket, spared = self._store.bucket, [cutoff]
-        with self._pipeline.lock:
-            merged = read_merged(bucket.lwwregister(state.merged_prefix(entity) + key).value)
-            # Folding writes a count, which would pass for the opening count of a ledger that has had none.
-            ended = {name for name, level in merged.values.items() if level is None}
-            for name in (ledgers & merged.winners.keys()) - ended if merged.exists and cutoff > 0 else ():
-                ledger = bucket.map(f"{entity}:{key}").ledger(name)
-                ledger.fold(cutoff, keep=0)
-                if (counted := ledger.counted_at) is None or counted.timestamp() < round(cutoff, 6):
-                    spared += [entry["at"].timestamp() for entry in ledger.entries if "id" in entry]
-        return min(spared)
+        may_forget = extension_of(pipeline.config).old_documents(self._store, pipeline.routes, cutoff)
+        yield from self._delete(worker, state.DOCUMENTS, may_forget)

@@ -14,6 +14,7 @@ from crdtsync.hub._native import CreatedBatch, has_value_of
 from crdtsync.hub.kit.deep_values import MAY_NEST, for_map
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.commit import long_ledgers
 from crdtsync.hub.stages.commit.checks import checker_for
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
 from crdtsync.hub.stages.commit.late_writes import LateWrites, leave_out_late_writes, part_of, require_no_maps
@@ -179,6 +180,20 @@ class Committer:
         return (follower := self.map_followers.get(entity)) is None or follower.is_disturbed
 
     def _write(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
+        try:
+            self._write_checked(work, parts, ignored_by)
+        except errors.BatchTooLarge:
+            if not any(part.delete for part in parts):
+                raise
+            renames = {
+                f"{entity}:{each.new}": f"{entity}:{each.old}"
+                for entity, records in work.entities.items()
+                for each in records.renames
+            }
+            with long_ledgers.shortened(self._store, parts, renames):
+                self._write_checked(work, parts, ignored_by)
+
+    def _write_checked(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
         updating = [part for part in parts if (part.updates or part.removed) and not part.delete]
 
         def check() -> None:

@@ -44,7 +44,6 @@ from crdtsync.hub.store.pii import is_sealed
 
 T = TypeVar("T", Link, Merged)
 
-MOVEMENTS_MAX = 4000  # of a ledger that moves.  Older ones are folded first, so that it fits into one batch
 NO_RULES = Rules({}, history=False)  # for the link of a flow that was removed
 NO_LINK = Link()
 
@@ -273,7 +272,7 @@ class Renamer:
         if target.merged.exists:
             target.updates = {name: value for name, value in target.merged.values.items() if name not in names}
         for name in names:
-            target.ledgers[name] = _shortened(stored.ledger(name).entries)
+            target.ledgers[name] = stored.ledger(name).entries
 
     def _move_queued(self, work: Work, key: str, target: Record) -> None:
         """The record's open conflicts, and the dead letters of its deliveries."""
@@ -320,15 +319,3 @@ def dated_after(link: Link, free_since: Time) -> Link:
     return replace(
         link, edits={name: replace(each, time=max(each.time, earliest)) for name, each in link.edits.items()}
     )
-
-
-def _shortened(entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Replace a ledger's oldest movements with a count. `Ledger.fold` would spare them while a node is away."""
-    if len(entries) <= MOVEMENTS_MAX:
-        return entries
-    count = next((entry for entry in entries if "level" in entry), None)
-    movements = [entry for entry in entries if "id" in entry]
-    until = sorted(entry["at"] for entry in entries)[-MOVEMENTS_MAX]
-    if amounts := [it["amount"] for it in movements if it["at"] <= until and (not count or it["at"] > count["at"])]:
-        count = {"level": (count["level"] if count else 0) + sum(amounts), "at": until}
-    return ([count] if count else []) + [entry for entry in movements if entry["at"] > until]

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 END_OF_SECOND = 0.999
 TOLERANCE = 0.00001  # s
+LATE_POST_SECONDS = 30 * 86_400
 
 
 def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger: Ledger, *, is_counted: bool) -> None:
@@ -36,7 +37,8 @@ def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger
     if mark is not None and mark.since != at:
         conflicts.close(record, slot, "lapsed", record.merged.values[name], reason="The stock was counted since.")
     # A movement that the hub had before the time of the count is part of it.
-    may_be_later = math.floor(at) in dated or _is_coarse(at) or (is_counted and record.merged.version / 1e6 > at)
+    may_be_later = math.floor(at) in dated or (is_counted and record.merged.version / 1e6 > at)
+    may_be_later |= _is_coarse(at) and (is_counted or _may_bring_second(record, at))
     is_answer = counter.system == RESOLUTION and mark is not None and 0 < at - (mark.since or 0) < 2 * TOLERANCE
     if not may_be_later or at <= LONG_AGO or is_answer:
         return
@@ -56,6 +58,17 @@ def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger
         row = level_conflicts.new_row(record, "later", name, field, count["level"], count["level"] + amount, cause, id)
         row["sides"][0]["time"], row["link"] = at + TICK, ""  # any later, and it would supersede more movements
         conflicts.add(record, slot, row, at)
+
+
+def _may_bring_second(record: Record, counted_at: float) -> bool:
+    """Whether this merge may have a movement from the second of a count.  Finding out means reading the whole ledger.
+
+    The times of a program's movements are not known, so they are suspected for a limited period.
+    """
+    if any(one.at // 1 == counted_at // 1 for one in record.cause.movements):
+        return True
+    is_from_program = record.cause.stored_at > 0 or not record.cause.system
+    return is_from_program and record.clock.time() < counted_at + LATE_POST_SECONDS
 
 
 def may_be_tied(at: float, counted_at: float) -> bool:

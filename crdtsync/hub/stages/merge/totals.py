@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.errors import BatchTooLarge
 from crdtsync.hub.records.ledger_reads import LONG_AGO, NOBODY, is_counted, level_of
 from crdtsync.hub.records.merged import Winner
 from crdtsync.hub.records.record import Record
@@ -75,9 +76,14 @@ class Total:
             add_entries(new, [entry for entry in entries if entry.get("id") not in present])
             moved = entries
         level = stored.pop(self._name)
-        with work.state.bucket.batch():
+        try:
+            with work.state.bucket.batch():  # so that readers never miss the field
+                target.remove(self._name)
+                target[self._name] = level
+        except BatchTooLarge:  # the store removes it in steps, and the first location has all that a crash would leave
             target.remove(self._name)
-            target[self._name] = stored[self._name] = level  # a map without fields would be a deleted record
+            target[self._name] = level
+        stored[self._name] = level
         stored[self._first] = new.value
         if self._name in merged.winners and self._first not in merged.winners:
             # Undated, so that the location's first own count replaces it, even one that a backfill finds.

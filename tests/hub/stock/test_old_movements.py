@@ -1,0 +1,193 @@
+"""The hub forgets only what a count has superseded, and a ledger of any length follows its record."""
+
+import pytest
+
+from crdtsync.hub.runtime.upkeep.retention import Retainer
+from crdtsync.hub.stages.commit import long_ledgers
+from crdtsync.hub.stages.commit.batches import Committer
+from crdtsync.hub.store import state
+from tests.hub.clock import clock
+from tests.hub.driven import DrivenHub, hub_file
+from tests.hub.helpers import flow, worker_for
+
+RETENTION = "\n[hub.retention]\nmovements = '30s'\n"
+SMALL_BATCHES = {"batch_bytes_max": 1 << 16, "value_bytes_max": 1 << 15}
+ENTITY = "fields = { x = 'lww', n = { merge = 'ledger' } }"
+SALES = "[systems.s]\ntype = 'tests.hub.fakes:Log'" + flow(
+    "s", "in", "key = 'sku'\nmovements = { field = 'n', sign = -1, at = 'at' }"
+)
+
+
+@pytest.fixture
+def limits():
+    return {}
+
+
+@pytest.fixture
+def hub(limits):
+    with clock.made_virtual(seed=1), clock.open_node(cluster=SMALL_BATCHES | limits) as node:
+        hub = DrivenHub(node, hub_file(ENTITY, a="in") + SALES + RETENTION)
+        hub.a.read(hub.a.put("K", x=1, n=10_000))
+        clock.sleep(10)
+        yield hub
+
+
+def sell(hub, id, amount, at):
+    hub.s.read(hub.s.emit(id, {"sku": "K", "amount": amount, "at": at}))
+
+
+def stock(hub, key="K"):
+    return hub.node.map(f"item:{key}").ledger("n")
+
+
+def level(hub, key="K"):
+    hub.merge(key)
+    return hub.merged(key).values["n"]
+
+
+def sweep(hub, seconds_later):
+    clock.sleep(seconds_later)
+    list(Retainer(hub.pipeline).run(worker_for(hub.pipeline)))
+
+
+def test_movements_that_arrive_after_the_retention_count_once(hub):
+    sold = clock.time()
+    sell(hub, "order", 3, sold)
+    stock(hub).post("till", -10)
+    sweep(hub, 40)
+    stock(hub).post("late till", -100, at=sold)
+    stock(hub).post("till", -10)
+    assert level(hub) == 10_000 - 113
+    sell(hub, "late order", 1000, sold)
+    sell(hub, "order", 2, sold)
+    assert (level(hub), hub.letters) == (10_000 - 1112, [])
+
+
+@pytest.mark.parametrize("key", ["K", "M"])
+def test_a_document_is_forgotten_once_it_is_old_and_a_count_has_superseded_it(hub, key):
+    def kept():
+        return len(stock(hub, key).entries) - 1, len(hub.rows(state.DOCUMENTS))
+
+    sold = clock.time()
+    sell(hub, "order", 3, sold)
+    stock(hub).post("till", -10)
+    if key != "K":
+        hub.a.read(hub.a.move("K", key))
+    sweep(hub, 40)
+    assert kept() == (2, 1)
+    sell(hub, "recent order", 1, clock.time())
+    clock.sleep(10)
+    hub.a.read(hub.a.put(key, n=50))
+    sweep(hub, 1)
+    assert kept() == (1, 1)
+    sweep(hub, 30)
+    assert kept() == (0, 0)
+    sell(hub, "order", 3, sold)
+    stock(hub, key).post("till", -10, at=sold)
+    assert (level(hub, key), hub.letters) == (50, [])
+
+
+def test_the_changes_of_a_stock_column_are_freed_once_a_count_has_superseded_them(hub):
+    hub.restart(hub_file(ENTITY, a="both\ncounts = 'differences'") + RETENTION)
+    hub.a.read(hub.a.put("K", n=9990))
+    sweep(hub, 40)
+    assert [entry.get("amount") for entry in stock(hub).entries] == [None, -10]
+    stock(hub).count(50)
+    sweep(hub, 1)
+    assert (len(stock(hub).entries), level(hub)) == (1, 50)
+
+
+@pytest.fixture
+def first_sale(hub, monkeypatch):
+    """The time of the first of 2,000 sales, which do not fit into one batch."""
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    first = clock.time()
+    stock(hub).post("counted", -5, at=first - 100)
+    for number in range(2000):
+        stock(hub).post(f"sale {number}", -1, at=first + number // 70)
+    clock.sleep(40)
+    assert level(hub) == 8000
+    return first
+
+
+def test_a_long_ledger_is_renamed_with_all_its_movements(hub, first_sale):
+    counted_at = stock(hub).counted_at
+    hub.a.read(hub.a.move("K", "M"))
+    assert (hub.records, stock(hub, "M").counted_at) == ({"M": {"x": 1, "n": 8000}}, counted_at)
+    stock(hub, "M").post("sale 0", -1)
+    stock(hub, "M").post("counted", -5)
+    stock(hub, "M").post("late", -10, at=first_sale)
+    assert (level(hub, "M"), hub.letters) == (7990, [])
+
+
+@pytest.mark.parametrize("limits", [{"batch_bytes_max": 3 << 19}])
+def test_a_long_ledger_is_renamed_from_a_key_that_the_store_abbreviates(hub, first_sale):
+    hub.a.read(hub.a.move("K", long_key := "k" * hub.store.bucket.key_bytes_max))
+    hub.a.read(hub.a.move(long_key, "M"))
+    assert (hub.records, hub.letters) == ({"M": {"x": 1, "n": 8000}}, [])
+
+
+def test_ledgers_that_exceed_a_batch_only_together_are_renamed(hub, monkeypatch):
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    names = [f"n{number}" for number in range(20)]
+    hub.restart(hub_file(ENTITY[:-2] + "".join(f", {name} = 'ledger'" for name in names) + " }", a="in"))
+    for name in names:
+        for number in range(100):
+            hub.node.map("item:K").ledger(name).post(f"sale {number}", -1)
+    hub.a.read(hub.a.move("K", "M"))
+    assert ([hub.node.map("item:M").ledger(name).value for name in names], hub.letters) == ([-100] * 20, [])
+
+
+def test_a_long_ledger_moves_to_its_first_location(hub, first_sale):
+    entity = ENTITY.replace("'ledger'", "'ledger', locations = ['north', 'south']")
+    hub.restart(hub_file(entity, a="in\nmap = { x = 'x' }"))
+    assert (level(hub), stock(hub).exists, hub.records["K"]["n"]) == (8000, False, 8000)
+
+
+def test_a_long_ledger_is_deleted_with_its_record(hub, first_sale):
+    hub.a.read(hub.a.delete("K"))
+    assert (hub.records, stock(hub).exists, hub.letters) == ({}, False, [])
+
+
+def test_a_sale_during_the_steps_of_a_rename_moves_too(hub, first_sale, monkeypatch):
+    remove = long_ledgers._OlderMovements.remove
+
+    def remove_among_sales(older):
+        stock(hub).post("before", -100, at=first_sale)
+        remove(older)
+        stock(hub).post("after", -10, at=first_sale)
+
+    monkeypatch.setattr(long_ledgers._OlderMovements, "remove", remove_among_sales)
+    hub.a.read(hub.a.move("K", "M"))
+    assert level(hub, "M") == 7890
+
+
+def test_a_sale_from_a_fast_clock_moves_with_a_long_ledger(hub, first_sale):
+    stock(hub).post("ahead", -10, at=clock.time() + 3600)
+    hub.a.read(hub.a.move("K", "M"))
+    assert level(hub, "M") == 7990
+
+
+class Killed(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_kill_between_the_steps_of_a_rename_keeps_the_level(hub, first_sale, monkeypatch, is_committed):
+    write = Committer._write_checked
+
+    def write_and_die(*arguments):
+        is_shortened = len(stock(hub).entries) < 2000
+        if is_committed or not is_shortened:
+            write(*arguments)
+        if is_shortened:
+            raise Killed
+
+    event = hub.a.move("K", "M")
+    with monkeypatch.context() as patch, pytest.raises(Killed):
+        patch.setattr(Committer, "_write_checked", write_and_die)
+        hub.a.read(event)
+    hub.restart()
+    assert level(hub, "M" if is_committed else "K") == 8000
+    hub.a.read(event)
+    assert hub.records == {"M": {"x": 1, "n": 8000}}
