@@ -50,7 +50,8 @@ JOINING = "Give each missing record the key of the only new row that has its val
 class Questions:
     """Asks the questions of one pass.
 
-    An answer holds only for what the person has seen: for a few more records, and after a further gap for no others.
+    An answer holds only for what the person has seen: for a few more records, but not if a further gap has come since
+    the answer.
     """
 
     def __init__(self, job: Job, gap: OpenGap | None) -> None:
@@ -158,7 +159,7 @@ class Questions:
         flow, earlier, keys = self._flow, self._earlier, [*vanished, *outside]
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
-        self._digest = state.digest(sorted(keys))
+        self._digest = state.digest(sorted(keys), *sorted(self._similar.items()))
         if not flow.deletes or (self.is_cascade and not doubt and earlier is None):
             return "follow"
         is_refill = refills.are_replaced(flow, self._gap, len(keys), self._change_log.entries(flow.entity))
@@ -260,7 +261,8 @@ class Questions:
             return False
         if self._load is not None and 2 * held < earlier.records and self._was_asked_early_in_load(row):
             return False
-        if (is_delayed := self._verdict.action == "delay") or earlier.passes_at:  # other records begin a new wait
+        is_delayed = self._verdict.action == "delay"
+        if is_delayed or earlier.passes_at:  # other records begin a new wait
             return is_delayed == bool(earlier.passes_at) and self._digest == earlier.missing
         return held <= earlier.records + self._flow.deletes_max
 

@@ -3,7 +3,8 @@
 Such a reference is taken, since many applications write 0 for "none".  But it must not connect the site's row with one
 that gets the address later.  So it is *barred* until the site has that row for another reason:
 
-- The site does not get that row, and its own row does not follow that one to another site.
+- The site does not get that row, and its own row does not follow that one to another site.  Without another parent,
+  its row stays with it.  At the site that has once entered it, it would fetch the row with the address.
 - Another site's new row with the address is refused, as under a key that is taken.
 - The office's own cannot be refused, so the status names the row that refers to it.
 
@@ -75,7 +76,9 @@ class Dangling:
             bars.update((address, each.system) for each in edits if self.has(each.system, address))
         barred = {address for address, _ in bars}
         kept = [(address, follows and address not in barred) for address, follows in node.references]
-        return node._replace(bars=tuple(sorted(bars)), references=kept)
+        keepers = [system for address, system in sorted(bars) if (address, True) in node.references]
+        creator = keepers[0] if keepers and node.creator else node.creator
+        return node._replace(creator=creator, bars=tuple(sorted(bars)), references=kept)
 
 
 def _key(address: str, system: str, child: Name) -> str:

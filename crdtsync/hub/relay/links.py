@@ -24,7 +24,7 @@ from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.grants import Grants
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.rules.subsets.graph import Name, Reach
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import LinkInfo, State
@@ -128,9 +128,11 @@ class Links:
         return self.stale.has(entity, key) and not self._audiences.has(self._system, entity, key)
 
     def is_outside(self, entity: str, key: str) -> bool:
-        """Return whether a record has values that the site may not see."""
+        """Return whether a record has, or had before its deletion, values that the site may not see."""
+        if self._audiences.has(self._system, entity, key):
+            return False
         record = Row(False, state.merged_prefix(entity) + key)
-        return not self._audiences.has(self._system, entity, key) and is_live(record.read(self._hub))
+        return is_live(record.read(self._hub)) or any(sites.leaving(self._copy.store, entity, [key]))
 
     def may_rename(self, entity: str, key: str, to: str) -> bool:
         """Return whether both keys are open to the site, and the new one connects the row with no foreign rows."""

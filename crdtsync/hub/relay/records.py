@@ -8,9 +8,10 @@ A record that leaves the subset stays in the site's bucket until the site has re
 3. The record, its links and its values in the log leave the site's bucket.  The office keeps the site's link, which has
    that site's share of each counter, and gives it back if the record returns.
 
-A deleted record has no values, and stays unless it has left the subset, perhaps under a new key.  So does, for a while,
-a record that a restored office finds at a site only by its grant.  The office's records are too old to say whose it is,
-until the recovery has decided them.  The site has such a view of it meanwhile.
+A deleted record has no values.  It stays, unless it has left the subset before, or with a change of its key.
+
+A restored office may find a record at a site only by its grant.  Its own records are too old to say whose that is, so
+the site keeps a view of it until the recovery has decided them.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Outcome:
     followed: dict[str, bool] = field(default_factory=dict)  # by key: it is no member, and its changes matter
     companions: list[Row] = field(default_factory=list)  # the other rows about records that have come or gone
     forgotten: list[str] = field(default_factory=list)  # the keys whose values have to leave the log
-    large_values: set[str] = field(default_factory=set)  # of those
+    large_values: set[str] = field(default_factory=set)  # that the site may no longer need
 
 
 class Records:
@@ -88,7 +89,7 @@ class Records:
             self.needed.discard((entity, found.key))
             self._end_staleness(entity, found)
             if found.record is None:
-                self._lacks(entity, found, outcome)
+                self._give_missing(entity, found, outcome)
             elif found.key in members:
                 has_missed_changes = (entity, found.key) in self._recovered
                 self._recovered.pop((entity, found.key), None)
@@ -97,9 +98,9 @@ class Records:
                 outcome.followed[found.key] = False
             elif not is_live(found.record):
                 outcome.writes |= self._links.grants.revoke(entity, found.key)
-                self._is_deleted(entity, found, due[found.key], outcome, is_needed=is_needed)
+                self._give_deleted(entity, found, due[found.key], outcome, is_needed=is_needed)
             elif gets:
-                self._is_outside(entity, found, due[found.key], outcome, is_needed=is_needed)
+                self._give_outside(entity, found, due[found.key], outcome, is_needed=is_needed)
         if outcome.changes:
             changes = [change for _, change in sorted(outcome.changes, key=lambda each: each[0])]
             rows = self.log.rows_to_append(entity, changes, stamp)
@@ -107,6 +108,7 @@ class Records:
         self._copy.write(outcome.writes)
         if outcome.forgotten:
             self.log.erase_all(entity, set(outcome.forgotten))
+        if outcome.large_values:
             self._copy.remove_large_values(outcome.large_values)
         return outcome
 
@@ -143,7 +145,7 @@ class Records:
 
     # -- the cases
 
-    def _lacks(self, entity: str, found: _Found, outcome: Outcome) -> None:
+    def _give_missing(self, entity: str, found: _Found, outcome: Outcome) -> None:
         """The site's new row has yet to be merged, or the office was restored."""
         outcome.followed[found.key] = has_link = any(found.links.values())
         if has_link:
@@ -155,10 +157,11 @@ class Records:
         else:
             outcome.writes |= self._links.grants.revoke(entity, found.key)
 
-    def _is_deleted(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
+    def _give_deleted(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
         prefix = state.merged_prefix(entity)
         has_row = any(link_in(row).may_exist for row in self._taken_links(found))
-        waits = outcome.followed[found.key] = self._awaits_merge(entity, found, found.record)
+        waits = self._awaits_merge(entity, found, found.record)
+        outcome.followed[found.key] = waits
         if found.copy is not None and not has_row and prefix + found.key not in self._hub.bucket:  # its key is hidden
             self._drop(entity, found, outcome)
             outcome.writes[Row(False, hidden_name(prefix + found.key))] = found.record
@@ -166,7 +169,10 @@ class Records:
         elif found.copy == found.record and self._is_released(entity, found) and not (is_needed or has_row or waits):
             self._drop(entity, found, outcome)
         elif is_needed or found.copy is not None or any(found.links.values()):
-            self._put(entity, found, _only_deletion(logged, found.copy), self._leaving(entity, found), outcome)
+            leaving = self._leaving(entity, found)
+            if logged and is_live(found.copy) and (leaving or logged[-1][1].kind == "delete"):
+                logged = _only_deletion(logged, found.copy)
+            self._put(entity, found, logged, leaving, outcome)
         elif read_published(found.record).erased:  # the erasure has assumed a row there, and would wait for it to go
             self._hub.rows.delete_all(each + found.key for each in found.links)
 
@@ -180,7 +186,7 @@ class Records:
         name = f"{sites.RELEASED}{entity}/{found.key}"
         return found.leaving is not None and self._copy.store.rows.get(name) == found.leaving.id
 
-    def _is_outside(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
+    def _give_outside(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
         has_row = any(link_in(row).may_exist for row in self._taken_links(found))
         is_unmerged = self._awaits_merge(entity, found, found.copy)
         grant = self._links.grants.valid(entity, found.key)
@@ -254,11 +260,13 @@ class Records:
         """Give the site what it may see of a record outside its subset."""
         links = {}
         for prefix, info in self._links.own(entity).items():
-            own = found.links[prefix]
-            link = links[info.name] = link_in(own) if own else link_of(self._hub, entity, found.key, prefix, info)
-            if not own and link.may_exist:  # the view lacks the links that a record's row can have
+            if own := found.links[prefix]:
+                links[info.name] = link_in(own)
+            elif (link := link_of(self._hub, entity, found.key, prefix, info)).may_exist:
+                links[info.name] = link  # a settled record has it in its own row, but the view has not
                 outcome.writes[Row(False, prefix + found.key)] = link.pack({})
-        outcome.writes |= {row: None for row in self._office_links(entity, found.key) if row.read(self._copy.store)}
+        self._remove_rows(self._office_links(entity, found.key), outcome)
+        outcome.large_values.update(ids_in(found.copy or b""))
         view = views.record_outside(found.record, found.copy, self._system, links)
         last = [(place, views.change_outside(each)) for place, each in logged[-1:]]
         self._put_record(entity, found._replace(record=view), last, leaving, outcome)
@@ -333,21 +341,23 @@ class Records:
 
     def _drop(self, entity: str, found: _Found, outcome: Outcome) -> None:
         prefixes = [state.merged_prefix(entity), f"{sites.LEAVING}{entity}/", drawn_prefix(entity), *found.links]
-        for row in [*(Row(False, prefix + found.key) for prefix in prefixes), *self._office_links(entity, found.key)]:
-            if (packed := row.read(self._copy.store)) is not None:
-                outcome.writes[row] = None
-                outcome.large_values.update(ids_in(packed))
+        self._remove_rows([Row(False, prefix + found.key) for prefix in prefixes], outcome)
+        self._remove_rows(self._office_links(entity, found.key), outcome)
         outcome.writes |= self._links.grants.revoke(entity, found.key)
         outcome.companions += _companions(entity, found.key, found.copy)
         outcome.forgotten.append(found.key)
 
+    def _remove_rows(self, rows: list[Row], outcome: Outcome) -> None:
+        for row in rows:
+            if (packed := row.read(self._copy.store)) is not None:
+                outcome.writes[row] = None
+                outcome.large_values.update(ids_in(packed))
+
 
 def _only_deletion(logged: Logged, copy: bytes | None) -> Logged:
     """A record may have left the subset with the updates before its deletion, so the site does not get those."""
-    if not logged or logged[-1][1].kind != "delete" or not is_live(copy):
-        return logged
     place, deletion = logged[-1]
-    return [(place, replace(deletion, old=read_published(copy).values))]
+    return [(place, replace(deletion, old=deletion.old and read_published(copy).values))]
 
 
 def _companions(entity: str, key: str, record: bytes | None) -> list[Row]:

@@ -18,12 +18,13 @@ from crdtsync.hub.records.key_requests import decode_request
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of
-from crdtsync.hub.relay.links import Links
+from crdtsync.hub.relay.links import Links, link_in
 from crdtsync.hub.relay.notes import Notes
 from crdtsync.hub.relay.records import Records
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.logs import queues, site_renames, undo_log
 from crdtsync.hub.store.logs.site_renames import Notice
@@ -247,12 +248,29 @@ class Exchange:
         notice = _decode_notice(packed)
         entity = notice.link.removeprefix(state.ENTITIES).partition("/")[0]
         link, copy = (Row(False, prefix + notice.key) for prefix in (notice.link, state.merged_prefix(entity)))
-        is_known = bool(notice.inherited or notice.answers or link.read(self._hub) or copy.read(self._copy.store))
+        is_answer = notice.answers and notice.source == notice.link
+        if present is None and not is_answer:
+            self._move_kept_link(entity, notice)
+        is_known = bool(notice.inherited or is_answer or link.read(self._hub) or copy.read(self._copy.store))
         is_known = is_known or (entity, notice.key) in self._records.needed  # an earlier notice moves its link there
         if present not in (None, packed) or not (present or is_known):
             return codec.pack(Notice("", "", number=notice.number, previous=notice.previous))
         self._records.needed.update((entity, key) for key in notice.versions)
         return packed
+
+    def _move_kept_link(self, entity: str, notice: Notice) -> None:
+        """Move the link to a record that the site has released, so that the site does not learn the new key."""
+        old, new = Row(False, notice.link + notice.key), Row(False, notice.link + notice.to)
+        if not notice.to or (kept := old.read(self._hub)) is None or new.read(self._hub):
+            return
+        keys, prefixes = (notice.key, notice.to), (notice.link, state.merged_prefix(entity))
+        if any((entity, key) in self._records.needed for key in keys):
+            return
+        if any(Row(False, prefix + key).read(self._copy.store) for prefix in prefixes for key in keys):
+            return
+        route = next((each for each in self.owners.routes.values() if each.link_prefix == notice.link), None)
+        if route is not None and not (link := link_in(kept)).may_exist:
+            write(self._hub, {old: None, new: resealed(route.mapper.fields, link, notice.to).pack({})})
 
 
 def _start_of_join(packed: bytes | None) -> float | None:

@@ -1,4 +1,7 @@
-"""Leaves out of a row what concerns only other sites.  That also keeps most of their changes off a site's link."""
+"""Leaves out of a row what a site may not see: values outside its subset, and what concerns only other sites.
+
+That also keeps most of their changes off a site's link.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from msgspec.structs import replace
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import read_merged, read_published
+from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, fields_of
@@ -47,19 +51,19 @@ def backfill(packed: bytes, present: bytes | None) -> bytes:
     return codec.pack(row | {"position": None})
 
 
-def record_outside(packed: bytes | None, present: bytes | None, system: str, links: Mapping[str, Link]) -> bytes:
+def record_outside(packed: bytes | None, copy: bytes | None, system: str, links: Mapping[str, Link]) -> bytes:
     """Return what a site needs of a record to see that its edits are merged, and to remove its row.
 
-    The values are those of the site's `links`, which are given by name, and otherwise those that it has at `present`.
+    The values are those of the site's `links`, which are given by name, and otherwise those of its `copy`.
     """
-    record, values = read_merged(packed), read_published(present).values
+    record, values = read_merged(packed), read_published(copy).values
     for link in links.values():
         values |= {name: link.present(name) for name in fields_of(link.known)}
     if COPIES in record.values:  # a row without a key cannot have other values
         values = record.values | values
     view = Merged(record.version, record.time, exists=True, values=values, withdrawn=record.withdrawn)
     view.conflicts, view.inputs, view.deleted_at = record.conflicts, record.inputs, record.deleted_at
-    view.winners, view.taken = record.winners, {name: (record.taken or {}).get(name, {}) for name in links}
+    view.winners, view.taken = record.winners, {name: as_taken(link.edits) for name, link in links.items()}
     view.stand_ins = {prefix: each for prefix, each in record.stand_ins.items() if each.system == system}
     return view.pack()
 

@@ -1,5 +1,7 @@
 """A branch's node has only the rows of its own database, and can change no others."""
 
+import re
+
 import pytest
 
 from crdtsync.hub.operations import actions, views
@@ -110,9 +112,11 @@ def test_a_new_key_reaches_only_the_branch_that_has_the_row(company):
     company.has(0, SALES, [("x",)])
     company.erp.run("PRAGMA foreign_keys = ON", "UPDATE customer SET code = 'private key' WHERE code = 'c1'")
     company.has(1, "SELECT customer FROM sale", [("private key",)])
-    company.tills[2].run("UPDATE customer SET code = 'other' WHERE code = 'c2'")
-    company.has(0, CUSTOMERS, [("other", 0), ("private key", 1)])
-    assert "private key" not in all_rows(company, 2) and "other" not in repr(company.tills[1].rows(CUSTOMERS))
+    company.tills[2].run("UPDATE customer SET code = 'other key' WHERE code = 'c2'")
+    company.has(0, CUSTOMERS, [("other key", 0), ("private key", 1)])
+    for _ in range(20):
+        assert "private key" not in all_rows(company, 2) and "other key" not in all_rows(company, 1)
+        clock.sleep(0.1)
 
 
 @long
@@ -190,7 +194,7 @@ def test_an_erased_key_leaves_the_branchs_node_too(company, tmp_path, is_two_way
     company.start_office()
     assert "pending" not in {row["status"] for row in actions.forget(company.store, "customer", "c1")[1:]}
     company.has(1, CUSTOMERS, [])
-    until(lambda: "c1'" not in all_rows(company, 1), 200, every=10)
+    until(lambda: not re.search(r"(?<![0-9a-f]{3})c1'", all_rows(company, 1)), 200, every=10)  # an id can end like that
     assert load_published(company.hubs[1].pipeline.state, "customer", ["c1"])[0].erased
 
 
@@ -211,14 +215,52 @@ def test_a_branch_that_is_away_gets_no_values_with_the_new_owners_deletion(compa
 
 
 @long
-def test_a_branch_gets_no_values_of_a_row_that_moves_and_is_deleted_while_the_offices_hub_is_stopped(company):
-    company = company()
-    company.office.stop()
+@pytest.mark.parametrize("statement", ["DELETE FROM customer", "UPDATE customer SET code = 'd'"])
+def test_a_branch_gets_no_values_of_a_row_that_moves_and_at_once_leaves_its_key(company, statement):
+    company, seen = company(), []
+    clock.sleep(2)
     company.erp.run("UPDATE customer SET branch_id = 2, email = 'private' WHERE code = 'c1'")
-    company.erp.run("DELETE FROM customer WHERE code = 'c1'")
-    company.start_office()
-    company.has(1, CUSTOMERS, [])
-    assert "private" not in all_rows(company, 1)
+    company.erp.run(f"{statement} WHERE code = 'c1'")
+    until(lambda: seen.append(all_rows(company, 1)) or company.tills[1].rows(CUSTOMERS) == [], 30, every=0.02)
+    assert not any("private" in each for each in seen)
+
+
+@long
+def test_a_branch_does_not_learn_the_later_keys_of_a_row_but_keeps_its_share_of_the_counter(company):
+    company, seen = company(), []
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    move(company, "c1", 2)
+    until(lambda: "secret-1@" not in all_rows(company, 1), 30, every=1)
+    for old, new in (("c1", "private"), ("private", "d")):
+        company.tills[2].run("PRAGMA foreign_keys = ON", f"UPDATE customer SET code = '{new}' WHERE code = '{old}'")
+        for _ in range(20):
+            clock.sleep(0.1)
+            seen.append(all_rows(company, 1))
+    company.tills[2].run("UPDATE customer SET points = points + 10 WHERE code = 'd'")
+    company.has(0, CUSTOMERS, [("c2", 0), ("d", 11)])
+    assert not any(text in each for each in seen for text in ("private", "secret-1@"))
+    move(company, "d", 1)
+    company.has(1, CUSTOMERS, [("d", 11)])
+    company.tills[1].run("UPDATE customer SET points = points + 100")
+    company.has(0, CUSTOMERS, [("c2", 0), ("d", 111)])
+
+
+@long
+def test_a_large_value_leaves_a_branch_that_was_away_when_it_came(company):
+    company = company()
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    clock.sleep(2)
+    company.cut_off(1)
+    company.erp.run(f"UPDATE sale SET note = '{'0123456789' * 150_000}'")
+    clock.sleep(3)
+    move(company, "c1", 2)
+    clock.sleep(3)
+    company.cluster.heal()
+    company.has(1, SALES, [])
+    until(lambda: not list(company.hubs[1].pipeline.state.bucket.keys(state.PIECES)), 30, every=1)
+    assert company.warnings() == []
 
 
 @long

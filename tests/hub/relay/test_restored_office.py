@@ -48,6 +48,7 @@ def test_the_branch_keeps_the_row_with_its_children_until_the_only_question_is_a
     clock.sleep(20)
     assert all(each == [("x",)] for each in [*seen, company.tills[1].rows(SALES)])
     assert not any("refused" in each for each in company.warnings())
+    assert company.tills[1].rows(CUSTOMERS) == [("c1", 0), ("c2", 5)]
     answer(company, "merge")
     company.has(0, CUSTOMERS, [("c1", 0), ("c2", 5)])
     await_health(company)

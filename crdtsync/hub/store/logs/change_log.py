@@ -229,6 +229,12 @@ class ChangeLog:
             times += list(itertools.takewhile(lambda committed: committed > time, commits))
         return min(times) if 0 < len(times) < LATEST_PAGES and self.start(entity) <= time else None
 
+    def is_quiet_since(self, entity: str, time: float) -> bool:
+        """Return whether the log shows that the entity has had no commit after `time`."""
+        latest = (self._bucket.items(f"{state.CHANGES}{entity}/{each}/", reverse=True) for each in self.ends(entity))
+        pages = (_decode_page(item.value) for items in latest for item in itertools.islice(items, 1))
+        return self.start(entity) <= time and all(page.committed <= time for page in pages)
+
     def changes(self, entity: str) -> Iterator[Change]:
         """All that the log has of an entity, in the order of their commits."""
         return (entry.change for entry in self.entries(entity))

@@ -157,11 +157,13 @@ def lag_of_consumer(store: State, entity: str, consumer: ConsumerInfo) -> Lag:
     """Return the lag of a flow without a cursor.
 
     Such a flow commits nothing while it has no work, so the time counts from the entity's first change after its last
-    commit.  A restored office cannot read the position that a site has committed before, and has only that change.
+    commit.  To a restored office, a site's earlier position is `expired`, so only the log says whether it has work.
     """
     now, since_commit = store.clock.time(), consumer.committed_seconds_ago
     if not consumer.lag or since_commit <= IDLE_SECONDS:
         return Lag(consumer.lag, since_commit if consumer.lag else 0)
-    if (first := ChangeLog(store).first_commit_after(entity, now - since_commit)) is not None:
-        return Lag(consumer.lag, max(now - first, 0))
-    return Lag(0, 0) if consumer.state == "expired" else Lag(consumer.lag, since_commit)
+    log = ChangeLog(store)
+    if consumer.state == "expired" and log.is_quiet_since(entity, now - since_commit):
+        return Lag(0, 0)
+    first = log.first_commit_after(entity, now - since_commit)
+    return Lag(consumer.lag, since_commit if first is None else max(now - first, 0))
