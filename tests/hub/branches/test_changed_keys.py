@@ -7,7 +7,7 @@ import pytest
 from crdtsync.hub.records.key_requests import PROVISIONAL
 from crdtsync.hub.stages.merge import rename_requests
 from crdtsync.hub.store.logs.site_renames import NOTICES, RECEIPTS, REQUESTS
-from crdtsync.hub.store.state import DEAD_LETTERS, ROOT
+from crdtsync.hub.store.state import DEAD_LETTERS, ROOT, merged_prefix
 from tests.hub.branches.chain import OPENING, TABLES
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -392,6 +392,26 @@ def test_rows_whose_keys_are_shifted_keep_their_own_children(chain):
     clock.sleep(1)
     assert_sold(shops, {1: 3, 2: 3, 3: 2})
     assert shops.run("office", lines) == expected
+
+
+def test_a_branch_keeps_its_sales_while_it_sees_an_outdated_record_under_their_key(shops):
+    """Another node that merges can write the record which has left that key once more."""
+    store, name = shops.hubs["york"].pipeline.state, merged_prefix("products")
+    sell(shops, "york", 1, 5)
+    rename(shops, "office", (2, 3))
+    shops.agree()
+    (vacated,) = store.rows.packed(name, ["2"])
+    rename(shops, "office", (1, 2))
+    shops.agree()
+    shops.cluster.partition(["york"])
+    (present,) = store.rows.packed(name, ["2"])
+    clock.stall(*(f"writer/york/york.{table}.{table}" for table in TABLES))  # or it would delete the row
+    store.rows.put_packed({name + "2": vacated})
+    change(shops, "york", "update products set name = 'Jam' where id = 2")
+    store.rows.put_packed({name + "2": present})
+    clock.stall()
+    sell(shops, "office", 2, 1)
+    assert_sold(shops, {0: 0, 2: 6, 3: 0})
 
 
 # -- a site gets its new keys within the transaction

@@ -133,8 +133,7 @@ def test_a_dead_letter_that_is_tried_again_brings_no_later_sale(shops, before_wr
 
 def test_the_parent_of_a_refused_row_brings_no_later_sale(chain, monkeypatch, before_writes):
     monkeypatch.setitem(TABLES, "labels", "id integer primary key, product integer references products, code text")
-    file = 'fields.stock = { merge = "sum", start = "shared" }\n[entities.labels]'
-    shops = chain("leeds", stock=file)
+    shops = chain("leeds")
     shops.is_watched = True
     shops.run("leeds", "create unique index codes on labels (code)")
     left = before_writes("leeds", lambda: shops.check_out("office"))

@@ -42,7 +42,7 @@ class Counters:
             counters.end_skipping(link)
         if not (self._names and self._route.exact):
             return
-        if snapshot[EXISTS] and record.merged.deleted_at > NEVER and not is_held:
+        if snapshot[EXISTS] and record.merged.deleted_at > NEVER and not (is_held or record.merged.is_vacated):
             self._forget_deleted_rows(work, record, link)
         if snapshot[EXISTS] and link.known and (arrival.event.type == "insert" or not link.known.get(EXISTS)):
             self._take_kept_row(work, record, link, snapshot, arrival)
@@ -106,7 +106,11 @@ class Counters:
                 pending_writes.take_echo(link, name, value)
 
     def _forget_deleted_rows(self, work: Work, record: Record, link: Link) -> None:
-        """A record that is created again starts from nothing, also in a database that never got the deletion."""
+        """A record that is created again starts from nothing, also in a database that never got the deletion.
+
+        One that has left for another key has taken its amounts along.  Those under its old key are another record's,
+        which a node may not see while two nodes merge.
+        """
         merged = record.merged
         void = (name for name in self._names & link.edits.keys() if link.edits[name].time <= merged.deleted_at)
         corrections.drop_edits(link, void)
