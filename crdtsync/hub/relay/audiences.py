@@ -8,7 +8,7 @@ and the sites that this concerns wait until it has.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import cache, lru_cache
 from itertools import chain
 from typing import Any, Literal
@@ -36,8 +36,8 @@ Readiness = Literal["ready", "waiting", "unusable"]
 
 
 class _Group:
-    def __init__(self, store: State, shape: Shape, dangling: Dangling) -> None:
-        self._store, self.shape, self.graph, self._dangling = store, shape, Graph(), dangling
+    def __init__(self, store: State, shape: Shape, graph: Graph, dangling: Dangling) -> None:
+        self._store, self.shape, self.graph, self._dangling = store, shape, graph, dangling
         self.rules: dict[str, dict[str, TableRule]] = {}  # by system and entity
         self.waiting: Sites = set()  # for `reading` to end
         self.reading: Iterator[dict[Name, Sites]] | None = None
@@ -97,6 +97,10 @@ class Audiences:
         self._entities: dict[str, set[str]] = {}  # by system
         self._filling: Filling | None = None
         self._editions = Counter[str]()
+        self.departures: dict[str, Callable[[str, str], bool]] = {}  # by system, its `Links.has_left`
+
+    def _has_left(self, system: str, name: Name) -> bool:
+        return system in self.departures and self.departures[system](*name)
 
     def configure(self, config: HubConfig, systems: list[str]) -> None:
         """Take the file and the tables as they are now."""
@@ -106,7 +110,8 @@ class Audiences:
         shapes = self._shapes(config, [system for system in systems if config.systems[system].subset])
         self._group_of, groups = {}, {}
         for name, some in grouped(shapes, lambda system: _digest(shapes[system])).items():
-            group = groups[name] = self._groups.get(name) or _Group(self._store, shapes[some[0]], self.dangling)
+            group = self._groups.get(name) or _Group(self._store, shapes[some[0]], Graph(self._has_left), self.dangling)
+            groups[name] = group
             group.configure(config, {system: shapes[system].rules for system in some})
             self._group_of |= dict.fromkeys(some, group)
         self._groups, self._with_all = groups, {}

@@ -8,7 +8,8 @@ A record that leaves the subset stays in the site's bucket until the site has re
 3. The record, its links and its values in the log leave the site's bucket.  The office keeps the site's link, which has
    that site's share of each counter, and gives it back if the record returns.
 
-A deleted record has no values.  It stays, unless it has left the subset before, or with a change of its key.
+A site gets a view of a deleted record too, which has no values.  It stays, unless it has left the subset before, or
+with a change of its key.
 
 A restored office may find a record at a site only by its grant.  Its own records are too old to say whose that is, so
 the site keeps a view of it until the recovery has decided them.
@@ -40,6 +41,7 @@ from crdtsync.hub.rules.subsets.rows import is_edited
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.hidden_keys import HIDDEN, Summary, hidden_name
 from crdtsync.hub.store.links.edit import NEVER
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.boundaries import Stamp
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
@@ -158,7 +160,8 @@ class Records:
             outcome.writes |= self._links.grants.revoke(entity, found.key)
 
     def _give_deleted(self, entity: str, found: _Found, logged: Logged, outcome: Outcome, *, is_needed: bool) -> None:
-        prefix = state.merged_prefix(entity)
+        prefix, names = state.merged_prefix(entity), [info.name for info in self._links.own(entity).values()]
+        found = found._replace(record=views.deleted_record(found.record, self._system, names))
         has_row = any(link_in(row).may_exist for row in self._taken_links(found))
         waits = self._awaits_merge(entity, found, found.record)
         outcome.followed[found.key] = waits
@@ -172,6 +175,7 @@ class Records:
             leaving = self._leaving(entity, found)
             if logged and is_live(found.copy) and (leaving or logged[-1][1].kind == "delete"):
                 logged = _only_deletion(logged, found.copy)
+            self._links_for_view(entity, found, outcome)
             self._put(entity, found, logged, leaving, outcome)
         elif read_published(found.record).erased:  # the erasure has assumed a row there, and would wait for it to go
             self._hub.rows.delete_all(each + found.key for each in found.links)
@@ -258,6 +262,15 @@ class Records:
 
     def _put_view(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
         """Give the site what it may see of a record outside its subset."""
+        links = self._links_for_view(entity, found, outcome)
+        self._remove_rows(self._office_links(entity, found.key), outcome)
+        outcome.large_values.update(ids_in(found.copy or b""))
+        view = views.record_outside(found.record, found.copy, self._system, links)
+        last = [(place, views.change_outside(each)) for place, each in logged[-1:]]
+        self._put_record(entity, found._replace(record=view), last, leaving, outcome)
+
+    def _links_for_view(self, entity: str, found: _Found, outcome: Outcome) -> dict[str, Link]:
+        """Return the site's links by name, and give it those that have no row of their own."""
         links = {}
         for prefix, info in self._links.own(entity).items():
             if own := found.links[prefix]:
@@ -265,11 +278,7 @@ class Records:
             elif (link := link_of(self._hub, entity, found.key, prefix, info)).may_exist:
                 links[info.name] = link  # a settled record has it in its own row, but the view has not
                 outcome.writes[Row(False, prefix + found.key)] = link.pack({})
-        self._remove_rows(self._office_links(entity, found.key), outcome)
-        outcome.large_values.update(ids_in(found.copy or b""))
-        view = views.record_outside(found.record, found.copy, self._system, links)
-        last = [(place, views.change_outside(each)) for place, each in logged[-1:]]
-        self._put_record(entity, found._replace(record=view), last, leaving, outcome)
+        return links
 
     def _put(self, entity: str, found: _Found, logged: Logged, leaving: Leaving | None, outcome: Outcome) -> None:
         """Give the site a record with the other databases' links to it."""

@@ -13,6 +13,7 @@ import zstandard
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
+from crdtsync.hub.records.duplicates import FORWARDS
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
 from crdtsync.hub.relay import views
@@ -80,7 +81,7 @@ class Owners:
         family, rest = family_of(row)
         if family is None:
             return set()
-        if family.readers == "all":
+        if family.readers == "all" or row.key.startswith(FORWARDS):  # a merged duplicate is in no subset any more
             return None
         if row.key.startswith((state.HEADS, state.PIECES)):  # it goes with the rows that refer to it
             return None if row.read(self._hub) is None else set()
@@ -227,7 +228,9 @@ class Exchange:
         if row.key.startswith((state.HEADS, state.PIECES)):
             return present
         if name := record_in(family, packed):
-            return packed if self._holds(*name) and not self._links.is_outside(*name) else None
+            if not self._holds(*name) or self._links.is_outside(*name):
+                return None
+            return views.forward(packed, self._links.is_member) if row.key.startswith(FORWARDS) else packed
         owner = self.owners.of(row, family, rest, packed)
         if owner == self._system:
             return self._notice(packed, present) if row.key.startswith(site_renames.NOTICES) else packed
@@ -237,6 +240,8 @@ class Exchange:
             return views.description(self._hub, packed, {self._system, *self.owners.office})
         if row.key.startswith(state.HEARTBEATS):
             return views.heartbeat(packed, present)
+        if row.key.startswith(state.GAPS):
+            return views.gap(packed)
         if row.key.startswith(undo_log.REQUESTS):
             return views.undo_request(packed)
         if row.key.startswith(undo_log.OUTCOMES):

@@ -12,7 +12,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from crdtsync.hub.kit import codec
-from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.duplicates import decode_forward
+from crdtsync.hub.records.merged import Merged, StandIn
 from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.spec import COPIES
@@ -51,6 +52,11 @@ def backfill(packed: bytes, present: bytes | None) -> bytes:
     return codec.pack(row | {"position": None})
 
 
+def gap(packed: bytes) -> bytes:
+    """Return a gap of the office without the keys of the rows that wait for an answer."""
+    return codec.pack(_unpacked(packed) | {"former_keys": {}})
+
+
 def record_outside(packed: bytes | None, copy: bytes | None, system: str, links: Mapping[str, Link]) -> bytes:
     """Return what a site needs of a record to see that its edits are merged, and to remove its row.
 
@@ -64,8 +70,25 @@ def record_outside(packed: bytes | None, copy: bytes | None, system: str, links:
     view = Merged(record.version, record.time, exists=True, values=values, withdrawn=record.withdrawn)
     view.conflicts, view.inputs, view.deleted_at = record.conflicts, record.inputs, record.deleted_at
     view.winners, view.taken = record.winners, {name: as_taken(link.edits) for name, link in links.items()}
-    view.stand_ins = {prefix: each for prefix, each in record.stand_ins.items() if each.system == system}
+    view.stand_ins = _own_stand_ins(record, system)
     return view.pack()
+
+
+def deleted_record(packed: bytes | None, system: str, link_names: Collection[str]) -> bytes | None:
+    """Return what a record says about its deletion.  The rest has values that it may have got outside the subset."""
+    record = read_merged(packed)
+    view = replace(record, mirrored=None, last_settled=None, lost={}, stand_ins=_own_stand_ins(record, system))
+    view.store_edits, view.decisions = _existence(record.store_edits), _existence(record.decisions)
+    view.taken = record.taken and {name: each for name, each in record.taken.items() if name in link_names}
+    return packed if view == record else view.pack()
+
+
+def _own_stand_ins(record: Merged, system: str) -> dict[str, StandIn]:
+    return {prefix: each for prefix, each in record.stand_ins.items() if each.system == system}
+
+
+def _existence(by_field: Value) -> Value:
+    return {EXISTS: by_field[EXISTS]} if EXISTS in by_field else {}
 
 
 def change_outside(change: Change) -> Change:
@@ -78,9 +101,14 @@ def link_to_deleted(link: Link) -> bytes:
 
     The rest has values that the row may have got outside the site's subset, and so has the key of its successor.
     """
-    parts = {name: getattr(link, name) for name in ("known", "edits", "written", "pending", "marks")}
-    existence = {name: {EXISTS: part[EXISTS]} for name, part in parts.items() if EXISTS in part}
+    existence = {name: _existence(getattr(link, name)) for name in ("known", "edits", "written", "pending", "marks")}
     return replace(Link(link.version, synced=link.synced, unmerged=link.unmerged), **existence).pack({})
+
+
+def forward(packed: bytes, is_member: Callable[[str, str], bool]) -> bytes:
+    """Return what has become of a duplicate, without the key of a kept record that is outside the subset."""
+    whole = decode_forward(packed)
+    return packed if is_member(whole.entity, whole.kept) else codec.pack(replace(whole, kept=""))
 
 
 def undo_request(packed: bytes) -> bytes:

@@ -6,6 +6,8 @@ from contextlib import suppress
 
 import zstandard
 
+from crdtsync.hub.relay.copy import SiteCopy
+
 # How a compressed part begins, and a function that returns its decompressor.
 FORMATS = {
     re.compile(re.escape(zstandard.FRAME_HEADER)): lambda: zstandard.ZstdDecompressor().decompressobj(),
@@ -22,3 +24,17 @@ def _compressed_parts(data):
         for match in start.finditer(data):
             with suppress(zstandard.ZstdError, zlib.error):
                 yield decompressor().decompress(memoryview(data)[match.start() :])
+
+
+def watch(monkeypatch, site, *texts):
+    """Return a dict that gets each row with one of the texts that the relay writes for the site."""
+    found, write = {}, SiteCopy.write
+
+    def watched_write(self, writes):
+        for row, packed in writes.items() if self.name == site else ():
+            if any(has_text(row.key.encode() + (packed or b""), text) for text in texts):
+                found[row.key] = packed
+        write(self, writes)
+
+    monkeypatch.setattr(SiteCopy, "write", watched_write)
+    return found

@@ -76,7 +76,9 @@ class Reach(NamedTuple):
 class Graph:
     """Only one thread at a time may use it."""
 
-    def __init__(self) -> None:
+    def __init__(self, has_left: Callable[[str, Name], bool] = lambda _site, _name: False) -> None:
+        """A row without a parent belongs to the site that has entered it, unless it `has_left` that site."""
+        self._has_left = has_left
         self._db = sqlite3.connect("", check_same_thread=False)
         weakref.finalize(self, self._db.close)
         self._db.executescript(SCHEMA)
@@ -184,8 +186,9 @@ class Graph:
 
     def _owners(self, id: int) -> Sites:
         matching, local = self._labels(id, MATCHES) - {EVERY_SITE}, self._labels(id, IS_LOCAL)
-        is_local_orphan = local and not self._run("SELECT 1 FROM followed WHERE start = ? LIMIT 1", (id,)).fetchone()
-        return matching | local if is_local_orphan else matching
+        query = "SELECT entity, key FROM node WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM followed WHERE start = ?1)"
+        orphan = local and self._run(query, (id,)).fetchone()
+        return matching | {site for site in local if not self._has_left(site, orphan)} if orphan else matching
 
     def _needers(self, id: int) -> Sites:
         return self._labels(id, IS_OWN) | self._labels(id, MATCHES)

@@ -1,0 +1,115 @@
+"""What the hub keeps about a branch's own rows must not quote another branch's."""
+
+import pytest
+
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.recovery import open_gaps
+from crdtsync.hub.store import state
+from tests.hub.clock import clock
+from tests.hub.helpers import until
+from tests.hub.relay.scanning import watch
+from tests.hub.relay.test_own_rows import CUSTOMERS, SALES, move
+
+pytestmark = pytest.mark.long
+
+MEMBERS = (
+    "CREATE TABLE member (code TEXT PRIMARY KEY, branch_id INTEGER, card TEXT UNIQUE, name TEXT)",
+    "CREATE TABLE visit (code TEXT PRIMARY KEY, member TEXT REFERENCES member ON DELETE CASCADE)",
+)
+
+
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_row_that_loses_its_parent_does_not_return_to_the_branch_that_has_entered_it(company, monkeypatch, is_away):
+    company, leaks = company(), watch(monkeypatch, "branch1", "private")
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    company.cut_off(*[1] * is_away)
+    move(company, "c1", 2)
+    company.has(2, SALES, [("x",)])
+    clock.sleep(5)
+    company.erp.run("UPDATE sale SET note = 'private', customer = NULL")
+    company.has(2, SALES, [])
+    company.office.stop()
+    company.start_office()
+    company.cluster.heal()
+    clock.sleep(5)
+    assert not leaks and company.tills[1].rows(SALES) == []
+
+
+def test_a_row_without_a_parent_stays_at_the_branch_that_has_entered_it(company):
+    company = company(1)
+    company.tills[1].run("INSERT INTO sale VALUES ('x', NULL, '')")
+    company.has(0, SALES, [("x",)])
+    company.erp.run("UPDATE sale SET code = 'y', note = 'paid'")
+    company.has(1, "SELECT code, note FROM sale", [("y", "paid")])
+    company.office.stop()
+    company.start_office()
+    clock.sleep(5)
+    assert company.tills[1].rows(SALES) == [("y",)]
+
+
+def test_a_deleted_record_does_not_carry_the_values_that_it_had_elsewhere(company, monkeypatch):
+    company, leaks = company(), watch(monkeypatch, "branch1", "private")
+    company.cut_off(1)
+    company.erp.run("UPDATE customer SET branch_id = 2, email = 'private' WHERE code = 'c1'")
+    company.has(2, CUSTOMERS, [("c1", 0), ("c2", 0)])
+    clock.sleep(5)
+    company.store.rows.put(state.PAUSED + "erp.customer.customer", True)  # so its link stays in the record's row
+    company.tills[2].run("DELETE FROM customer WHERE code = 'c1'")
+    clock.sleep(5)
+    company.cluster.heal()
+    company.has(1, CUSTOMERS, [])
+    assert not leaks
+
+
+def enter_duplicates(company, owner, child):
+    """Return the id of the question whether the two are one thing."""
+    company.cut_off(1)
+    company.erp.run(f"INSERT INTO member VALUES ('kept-row', {owner}, 'card', '')")
+    clock.sleep(1)
+    company.tills[1].run("INSERT INTO member VALUES ('m', 1, 'card', '')", child)
+    company.cluster.heal()
+    until(lambda: views.questions(company.store), 60, every=1)
+    return views.questions(company.store)[0]["id"]
+
+
+@pytest.mark.parametrize("owner", [1, 2])
+def test_what_a_branch_still_does_to_a_merged_duplicate_reaches_the_kept_row(company, monkeypatch, owner):
+    company, leaks = company(statements=MEMBERS), watch(monkeypatch, "branch1", "kept-row")
+    question = enter_duplicates(company, owner, "INSERT INTO visit VALUES ('v', 'm')")
+    company.cut_off(1)
+    actions.resolve(company.store, question, side="same", by="dana", reason="It is.")
+    clock.sleep(5)
+    company.hubs[1].stop()
+    company.tills[1].run("UPDATE member SET name = 'late'", "INSERT INTO visit VALUES ('w', 'm')")
+    company.cluster.heal()
+    clock.sleep(3)
+    company.start(1)
+    for number in (0, owner):
+        company.has(number, "SELECT * FROM visit ORDER BY 1", [("v", "kept-row"), ("w", "kept-row")])
+        company.has(number, "SELECT code, name FROM member", [("kept-row", "late")])
+    company.has(3 - owner, "SELECT * FROM member", [])
+    assert owner == 1 or not leaks
+
+
+@pytest.mark.parametrize("owner", [1, 2])
+def test_the_deletion_of_a_merged_duplicate_waits_for_rows_that_only_the_branch_has(company, monkeypatch, owner):
+    company, leaks = company(statements=MEMBERS), watch(monkeypatch, "branch1", "kept-row")
+    company.tills[1].run("CREATE TABLE voucher (member TEXT REFERENCES member ON DELETE CASCADE)")
+    question = enter_duplicates(company, owner, "INSERT INTO voucher VALUES ('m')")
+    actions.resolve(company.store, question, side="same", by="dana", reason="It is.")
+    clock.sleep(10)
+    assert company.tills[1].rows("SELECT * FROM voucher") == [("m",)]
+    assert any("yet to follow" in each["reason"] for each in views.dead_letters(company.store))
+    assert owner == 1 or not leaks
+
+
+def test_a_gap_at_the_office_does_not_name_the_rows_that_wait_for_an_answer(company, monkeypatch):
+    company, leaks, flow = company(1), watch(monkeypatch, "branch1", "private"), "erp.customer.customer"
+    company.office.stop()
+    open_gaps.note_gap(company.store, flow, "lost", "The log was cut.")
+    open_gaps.note_former_keys(company.store, flow, {"private-new": "private-old"})
+    seen = watch(monkeypatch, "branch1", "The log was cut.")
+    company.start_office()
+    until(lambda: seen, 30, every=1)
+    assert not leaks
