@@ -16,6 +16,7 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.records.duplicates import FORWARDS
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
+from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of
@@ -116,6 +117,7 @@ class Exchange:
         self._hub, self._system, self._copy = hub, system, copy
         self._links, self._records, self._refusals = links, records, refusals
         self._notes = Notes(hub, system, self._holds)
+        self._parked: set[str] = set()  # the keys under which the site's notices park a link, until one moves it on
         self.owners: Owners
 
     # -- from the site
@@ -257,10 +259,13 @@ class Exchange:
         if present is None and not is_answer:
             self._move_kept_link(entity, notice)
         is_known = bool(notice.inherited or is_answer or link.read(self._hub) or copy.read(self._copy.store))
-        is_known = is_known or (entity, notice.key) in self._records.needed  # an earlier notice moves its link there
+        # An earlier notice may move its link to that key.
+        is_known = is_known or (entity, notice.key) in self._records.needed or notice.key in self._parked
+        self._parked.discard(notice.key)
         if present not in (None, packed) or not (present or is_known):
             return codec.pack(Notice("", "", number=notice.number, previous=notice.previous))
         self._records.needed.update((entity, key) for key in notice.versions)
+        self._parked.update(filter(is_parking_key, [notice.to]))
         return packed
 
     def _move_kept_link(self, entity: str, notice: Notice) -> None:

@@ -120,6 +120,19 @@ def test_a_new_key_reaches_only_the_branch_that_has_the_row(company):
 
 
 @long
+def test_keys_that_a_branch_swaps_in_a_shared_table_are_swapped_at_another(company):
+    company = company(statements=["INSERT INTO price VALUES ('jam', 500)"])
+    company.tills[2].run("UPDATE price SET cents = cents + 1")
+    company.has(1, "SELECT * FROM price ORDER BY code", [("jam", 501), ("tea", 301)])
+    swap = (
+        f"UPDATE price SET code = '{new}' WHERE code = '{old}'"
+        for old, new in (("tea", "t"), ("jam", "tea"), ("t", "jam"))
+    )
+    company.tills[1].run("BEGIN", *swap, "COMMIT")
+    company.has(2, "SELECT * FROM price ORDER BY code", [("jam", 301), ("tea", 501)])
+
+
+@long
 def test_a_branch_that_is_away_keeps_its_sale_through_two_changes_of_key(company):
     company = company()
     company.cut_off(1)
