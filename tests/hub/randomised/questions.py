@@ -10,6 +10,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import product
 
+from crdtsync.hub.recovery.source import NEWCOMER
+from tests.cli.running import call
 from tests.hub.randomised import commands
 from tests.hub.randomised.bare_updates import BareUpdates
 from tests.hub.randomised.contention import IS_COUNTER
@@ -301,7 +303,13 @@ class Questions:
                 if self._resolve(conflict, conflict["sides"][0]):
                     tables.remove(table)
                     self._causes.add(cause)
+                    self._drop_letters_of_newcomers()
                 return
+
+    def _drop_letters_of_newcomers(self):
+        """They save the rows that another answer would have replaced, and say to drop them in any case."""
+        if ids := [each["id"] for each in self._trial.dead_letters() if each["reason"] == NEWCOMER]:
+            assert call("hub", "dlq", "drop", *ids, "--node", self._trial.hub.address).code == 0
 
     def _answer_about_moved_rows(self, conflict):
         if self._resolve(conflict, next(each for each in conflict["sides"] if each["system"] == "hub")):

@@ -91,6 +91,7 @@ class CheckedGrouping(Grouping):
             each.take_places(dues[each], moves.keys)
             if moves.was_refused:
                 self._add_letters_below(each, moves, dues)
+                self._add_letters_above(each, moves, dues)
         self._moves = {each.flow.name: moves for each, moves in found.items() if moves.new_keys}
         return []
 
@@ -128,6 +129,18 @@ class CheckedGrouping(Grouping):
                     parents = parent_keys(creation_of(child, record.key, record.merged), reference, parent)
                     if not record.merged.exists or any(key in new_keys for _, key in parents):
                         due.forced = list(dict.fromkeys([*due.forced, record.key]))
+
+    def _add_letters_above(self, child: Delivery, moves: Moves, dues: Dues) -> None:
+        """A row's new parent may await the deletion of its old one, which awaits the row's move."""
+        work, parents = Work(self._pipeline.state), {each.flow.name: each for each in dues}
+        rows = work.records(child.flow.entity, list(filter(None, moves.new_keys.values())))
+        items = [item for row in rows for item in creation_of(child, row.key, row.merged)]
+        for reference in self._read_tables()[child.flow.name].references:
+            if (parent := parents.get(reference.parent)) is not None:
+                needed, due = {key for _, key in parent_keys(items, reference, parent)}, dues[parent]
+                lettered = work.records(parent.flow.entity, parent.failures.lettered())
+                keys = [each.key for each in lettered if each.key in needed or not each.merged.exists]
+                due.forced = list(dict.fromkeys([*due.forced, *keys]))
 
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         if not self._moves:
