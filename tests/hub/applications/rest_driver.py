@@ -80,10 +80,14 @@ class HubProcess:
             self.process.wait()
 
     def replay_unanswered_creations(self):
-        """A kill just before a creation's request looks like one during it, so the hub asks."""
+        """A kill just before a creation's request looks like one during it, so the hub asks.
+
+        If the answer takes long, the hub also gives up on the records that refer to that one.
+        """
         node = ["--node", str(self.folder / "node")]
         listed = call("hub", "dlq", "list", "--output", "ndjson", *node).out.splitlines()
-        if ids := [json.loads(each)["id"] for each in listed if "answer to this record's creation was lost" in each]:
+        reasons = ("answer to this record's creation was lost", "does not have. Deliver that first")
+        if ids := [json.loads(each)["id"] for each in listed if any(reason in each for reason in reasons)]:
             call("hub", "dlq", "replay", *ids, *node)
 
     def wait(self, find_missing, pause):
