@@ -39,7 +39,7 @@ RESULTS = {
     "rows.unechoed_updates", "loaded_rows.is_lost_row", "undated.asks",
     "undated.without_compared_marks", "reused_ids.pair_newcomers", "questions.about_missing",
     "lost_time.time_of_document", "older_dumps.may_explain_drop",
-    "lost_time.undated_since",
+    "lost_time.undated_since", "open_gaps.shared_form",
     # a finished entry for operators
     "reports.state_of", "reports.phase_of", "reports.about_hub", "older_dumps.risks_of_copying",
 }  # fmt: skip

@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Gap
+from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.allowance import Allowance
@@ -177,6 +178,12 @@ def note_former_keys(store: State, flow: str, former_keys: dict[str, str]) -> No
     """They replace the earlier ones.  Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, former_keys=former_keys)))
+
+
+def shared_form(key: str, packed: bytes) -> bytes:
+    """Return a row of the office's state as a site may see it.  A gap has the keys of rows that wait for an answer."""
+    is_gap = key.startswith((state.GAPS, COMPARED))
+    return codec.pack(state.unpack_row(packed) | {"former_keys": {}}) if is_gap else packed
 
 
 def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:

@@ -17,6 +17,7 @@ from crdtsync.hub.records.duplicates import FORWARDS
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
 from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.recovery.open_gaps import shared_form
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of
@@ -242,13 +243,13 @@ class Exchange:
             return views.description(self._hub, packed, {self._system, *self.owners.office})
         if row.key.startswith(state.HEARTBEATS):
             return views.heartbeat(packed, present)
-        if row.key.startswith(state.GAPS):
-            return views.gap(packed)
         if row.key.startswith(undo_log.REQUESTS):
             return views.undo_request(packed)
         if row.key.startswith(undo_log.OUTCOMES):
             return views.undo_outcome(packed, self._holds)
-        return views.backfill(packed, present) if row.key.startswith(state.BACKFILLS) else packed
+        if row.key.startswith(state.BACKFILLS):
+            return views.backfill(packed, present)
+        return shared_form(row.key, packed)
 
     def _notice(self, packed: bytes, present: bytes | None) -> bytes:
         """A site has to take every notice.  One about a record that it has never had says nothing."""

@@ -52,11 +52,6 @@ def backfill(packed: bytes, present: bytes | None) -> bytes:
     return codec.pack(row | {"position": None})
 
 
-def gap(packed: bytes) -> bytes:
-    """Return a gap of the office without the keys of the rows that wait for an answer."""
-    return codec.pack(_unpacked(packed) | {"former_keys": {}})
-
-
 def record_outside(packed: bytes | None, copy: bytes | None, system: str, links: Mapping[str, Link]) -> bytes:
     """Return what a site needs of a record to see that its edits are merged, and to remove its row.
 

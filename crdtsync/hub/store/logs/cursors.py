@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.handles.feed import ConsumerInfo
+from crdtsync import ConsumerInfo
 from crdtsync.hub.kit import codec
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog, LogPage, SegmentEnd
