@@ -50,8 +50,7 @@ JOINING = "Give each missing record the key of the only new row that has its val
 class Questions:
     """Asks the questions of one pass.
 
-    An answer holds only for what the person has seen: for a few more records, but not if a further gap has come since
-    the answer.
+    An answer holds only for what the person has seen: not after a further gap, nor for many more records.
     """
 
     def __init__(self, job: Job, gap: OpenGap | None) -> None:
@@ -159,7 +158,6 @@ class Questions:
         flow, earlier, keys = self._flow, self._earlier, [*vanished, *outside]
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
-        self._digest = state.digest(sorted(keys), *sorted(self._similar.items()))
         if not flow.deletes or (self.is_cascade and not doubt and earlier is None):
             return "follow"
         is_refill = refills.are_replaced(flow, self._gap, len(keys), self._change_log.entries(flow.entity))
@@ -178,6 +176,7 @@ class Questions:
         else:
             cascaded = sum(each.rows for each in reached)
             verdict = self._judge(Harm(self._cause, listed + len(vanished), len(keys), cascaded, doubt=doubt))
+            self._digest = state.digest(sorted(keys)) if verdict.action == "delay" else ""
             if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited()):
                 return "follow"
             due = self._load.asks_at if self._load else 0
@@ -217,8 +216,10 @@ class Questions:
 
     def _has_waited(self) -> bool:
         """Return whether the very same records have been missing for as long as a reload may pause."""
-        earlier, now = self._earlier, self._store.clock.time()
-        is_over = earlier is not None and earlier.missing == self._digest and 0 < earlier.passes_at <= now
+        earlier = self._earlier
+        is_over = (
+            earlier is not None and earlier.missing == self._digest and earlier.passes_at <= self._store.clock.time()
+        )
         return is_over or not self._flow.reload_wait
 
     def ask(self) -> Question | None:
@@ -252,18 +253,17 @@ class Questions:
 
     def _still_covers(self, earlier: Question, held: int) -> bool:
         row = self._store.rows.get(state.OPEN_CONFLICTS + earlier.conflict)
-        if row is None:  # an answer that came during this pass, or before its gap, is for the next one
+        if row is None:  # an answer that came during this pass is for the next one
             is_answered = bool(flow_conflicts.winner_of(self._store, earlier.conflict))
-            return is_answered and not self.answer and (earlier.gap == self._gap_id or earlier.missing == self._digest)
+            return is_answered and not self.answer and earlier.gap == self._gap_id
         if bool(self._new_keys) != any(side["system"] == MERGE for side in row["sides"]):
             return False
         if earlier.offer and self._offer and not earlier.offer.is_like(self._offer):
             return False
         if self._load is not None and 2 * held < earlier.records and self._was_asked_early_in_load(row):
             return False
-        is_delayed = self._verdict.action == "delay"
-        if is_delayed or earlier.passes_at:  # other records begin a new wait
-            return is_delayed == bool(earlier.passes_at) and self._digest == earlier.missing
+        if self._digest or earlier.missing:  # with other records, the wait begins again
+            return self._digest == earlier.missing
         return held <= earlier.records + self._flow.deletes_max
 
     def _was_asked_early_in_load(self, conflict: flow_conflicts.Row) -> bool:

@@ -238,31 +238,6 @@ def test_the_question_about_a_loaded_dump_stays_through_later_edits_and_a_furthe
     assert rows(erp) == rows(branch) == [("1", "Alicia", 10), ("2", "Alison", 20), ("3", "Alison", 30)]
 
 
-@pytest.mark.parametrize(
-    ("lost_later", "questions", "left"),
-    [
-        ("UPDATE items SET price = 21 WHERE id = '2'", 0, 2),
-        ("DELETE FROM items WHERE id = '1'", 1, 32),
-        ("INSERT INTO items VALUES ('another key', 'Bob', 7)", 1, 32),
-    ],
-)
-def test_an_answer_about_missing_rows_outlasts_a_gap_only_if_that_finds_the_same(site, lost_later, questions, left):
-    erp, branch = start_pair(site)
-    execute(erp, "INSERT INTO items VALUES " + ", ".join(f"('x{n}', 'Bob', {n})" for n in range(30)))
-    site.wait(3)
-    site.stop()
-    execute(erp, "DELETE FROM items WHERE name = 'Bob'")
-    erp.lose_log()
-    site.start(FLOWS, entities=PUBLIC)
-    site.answer("erp")
-    site.stop()
-    execute(erp, lost_later)
-    erp.lose_log()
-    site.start(FLOWS, entities=PUBLIC)
-    site.wait(10)
-    assert (len(site.conflicts()), len(rows(branch))) == (questions, left)
-
-
 def test_a_long_binary_value_is_previewed_in_base64(site):
     table = "CREATE TABLE items (id TEXT PRIMARY KEY, name BLOB, price INTEGER)"
     erp, _ = site.database("erp", table), site.database("branch", table)

@@ -30,7 +30,7 @@ class Question(Struct):
     gap: str  # the id of the gap that was open when they were last counted, if any
     cause: Cause = "repair"
     passes_at: float = 0  # without an answer, if it ever does
-    missing: str = ""  # a digest of the keys of the missing records
+    missing: str = ""  # then a digest of the keys of the missing records
     since: float = 0  # after a load: when it last made progress
     lacking: int = 0  # the records that were missing then
     offer: Allowance | None = None  # what an answer with `always` allows
