@@ -186,8 +186,8 @@ class Graph:
 
     def _owners(self, id: int) -> Sites:
         matching, local = self._labels(id, MATCHES) - {EVERY_SITE}, self._labels(id, IS_LOCAL)
-        query = "SELECT entity, key FROM node WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM followed WHERE start = ?1)"
-        orphan = local and self._run(query, (id,)).fetchone()
+        query = "SELECT entity, key FROM node WHERE id = ? AND NOT EXISTS (SELECT 1 FROM followed WHERE start = ?)"
+        orphan = local and self._run(query, (id, id)).fetchone()
         return matching | {site for site in local if not self._has_left(site, orphan)} if orphan else matching
 
     def _needers(self, id: int) -> Sites:
