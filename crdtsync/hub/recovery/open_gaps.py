@@ -181,7 +181,7 @@ def note_former_keys(store: State, flow: str, former_keys: dict[str, str]) -> No
 
 
 def shared_form(key: str, packed: bytes) -> bytes:
-    """Return a row of the office's state as a site may see it.  A gap has the keys of rows that wait for an answer."""
+    """Return a row of the office's state as a site may see it, which for a gap is without the keys of rows."""
     is_gap = key.startswith((state.GAPS, COMPARED))
     return codec.pack(state.unpack_row(packed) | {"former_keys": {}}) if is_gap else packed
 

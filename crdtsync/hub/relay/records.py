@@ -364,7 +364,7 @@ class Records:
 
 
 def _only_deletion(logged: Logged, copy: bytes | None) -> Logged:
-    """A record may have left the subset with the updates before its deletion, so the site does not get those."""
+    """Return the deletion alone, with the site's own values.  The updates before it may be from outside the subset."""
     place, deletion = logged[-1]
     return [(place, replace(deletion, old=deletion.old and read_published(copy).values))]
 

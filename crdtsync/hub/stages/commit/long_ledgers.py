@@ -82,7 +82,10 @@ def _shorten(store: state.State, names: list[str]) -> dict[tuple[str, str], _Old
 
 @contextmanager
 def shortened(store: state.State, parts: list[Part], renames: Mapping[str, str]) -> Iterator[None]:
-    """For a block that writes `parts` in one batch.  `renames` has the old names of records, by their new ones."""
+    """Shorten the ledgers in `parts`, so that the block can write them in one batch.
+
+    `renames` has the old names of records, by their new ones.
+    """
     require_current_term()
     removed = _shorten(store, [f"{part.entity}:{part.keys[0]}" for part in parts if part.delete])
     moves = []

@@ -1,7 +1,7 @@
 """Decides whether a program's changes to a record are valid.  They are accepted or refused together.
 
 A node that runs the hub asks before it commits a write, so the call fails and no other write is touched.  Any other
-node does not know the rules.  The merge asks when its changes arrive, and by then they cannot be told apart.
+node does not know the rules.  The merge checks that node's changes together, since it cannot tell its writes apart.
 """
 
 from __future__ import annotations
