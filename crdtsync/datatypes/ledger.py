@@ -16,6 +16,9 @@ Only a movement's row tells a late movement from a repeated one, so no sum may r
 movements that the count has superseded, and needs no other replica's consent for that. It spares those of the last
 `KEEP` seconds, since a retry that has no time is recognised by its id alone.
 
+A movement of 0 that is dated before 1970 is *void*, and a fold removes it even without a count. So a caller that keeps
+the ids elsewhere can take single movements out of a ledger, by revising them.
+
 `Total` keeps the sum of the movements up to date, so that reading does not scan them.
 """
 
@@ -199,7 +202,7 @@ def _now(txn: Txn, place: Place) -> int:
 
 
 def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
-    """Run one step of removing the movements up to a given time that the count has superseded.
+    """Run one step of removing the movements up to a given time that the count has superseded, or that are void.
 
     The first step has the cursor None. Returns the cursor for the next step, or None when done.
     """
@@ -208,10 +211,11 @@ def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
     until = min(times.instant_us(before, "before"), txn.now_us() - times.duration_us(keep, "keep"))
     head, counted = place.prefix + MOVEMENT_TAIL, _count_of(txn.get(place.prefix + COUNT_TAIL))
     start = b"" if cursor is None else head + check_id(cursor)
-    if not NEVER < counted.at <= txn.now_us() + SKEW_MAX:  # an earlier count can replace one from the future
-        return None
+    is_misdated = counted.at > txn.now_us() + SKEW_MAX  # an earlier count can replace it
     rows = txn.scan(head, start, SLICE)
-    spared = set(_after(rows, min(until, counted.at))[0])
+    spared = set(_after(rows, NEVER if is_misdated else min(until, counted.at))[0])
+    before_1970 = spared.difference(_after(rows, min(until, -1))[0])
+    spared -= {row for row, (_, _, amount) in _with_movements(list(before_1970)) if not amount}
     rows_remove(txn, [row for row in _after(rows, NEVER)[0] if row not in spared])
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
 

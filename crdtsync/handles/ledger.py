@@ -38,7 +38,8 @@ class Ledger(Handle):
         """Remove the movements up to `before` that the latest count has superseded. The value stays the same.
 
         It spares those of the last `keep` (default: 30 days), so that a retry is still recognised. A removed id counts
-        again if it is posted without `at`, or with a time after the count. Raises BatchMisuse inside a batch.
+        again if it is posted without `at`, or with a time after the count. Movements of 0 that are dated before
+        1970 are removed even without a count. Raises BatchMisuse inside a batch.
         """
         cursor = self._fold_step(before, None, keep)
         while cursor is not None:

@@ -70,6 +70,15 @@ def test_folding_keeps_the_value_and_frees_the_movements(node):
     assert stock.value == 250
 
 
+def test_a_fold_removes_void_movements_without_a_count(stock):
+    for id, amount, at in ("void", 0, -1), ("early", 5, -1), ("cancelled", 0, 1), ("too late", 0, -0.5):
+        stock.post(id, amount, at=at)
+    stock.fold(-1)
+    assert [entry["id"] for entry in stock.entries] == ["cancelled", "early", "too late"]
+    stock.fold(10)
+    assert (stock.value, [entry["id"] for entry in stock.entries]) == (5, ["cancelled", "early"])
+
+
 def test_a_fold_spares_the_movements_that_may_be_retried(stock):
     now = time.time()
     stock.post("old", -10, at=now - 31 * DAY)

@@ -23,6 +23,7 @@ from crdtsync.hub.runtime import counters, link_follower, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.runtime.repeats import find_repeats
 from crdtsync.hub.spec import STORE
+from crdtsync.hub.stages.commit import long_ledgers
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
@@ -109,6 +110,9 @@ def _outlets(pipeline: Pipeline, context: WorkerContext, exchange: Exchange) -> 
 
 def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
     store, (name, _) = pipeline.state, consumer_names(entity)
+    with pipeline.lock:
+        if pipeline.merging:
+            long_ledgers.put_back(store, entity)
     with store.node.consumer(name, f"{entity}:", bucket=store.name, records=True, batch_size=BATCH_SIZE) as consumer:
         follower = pipeline.committer.map_followers[entity] = MapFollower(consumer, entity, Signal())
         consumer.listen(follower.wake)

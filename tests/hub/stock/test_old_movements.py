@@ -1,7 +1,12 @@
 """The hub forgets only what a count has superseded, and a ledger of any length follows its record."""
 
+from contextlib import closing
+
 import pytest
 
+from crdtsync import Ledger
+from crdtsync.errors import ValueTooLarge
+from crdtsync.hub.runtime.merging import _follow_records
 from crdtsync.hub.runtime.upkeep.retention import Retainer
 from crdtsync.hub.stages.commit import long_ledgers
 from crdtsync.hub.stages.commit.batches import Committer
@@ -136,6 +141,7 @@ def test_ledgers_that_exceed_a_batch_only_together_are_renamed(hub, monkeypatch)
             hub.node.map("item:K").ledger(name).post(f"sale {number}", -1)
     hub.a.read(hub.a.move("K", "M"))
     assert ([hub.node.map("item:M").ledger(name).value for name in names], hub.letters) == ([-100] * 20, [])
+    assert hub.node.map("item:M").ledger("n0").counted_at is None
 
 
 def test_a_long_ledger_moves_to_its_first_location(hub, first_sale):
@@ -150,14 +156,15 @@ def test_a_long_ledger_is_deleted_with_its_record(hub, first_sale):
 
 
 def test_a_sale_during_the_steps_of_a_rename_moves_too(hub, first_sale, monkeypatch):
-    remove = long_ledgers._OlderMovements.remove
+    fold = Ledger.fold
 
-    def remove_among_sales(older):
+    def fold_among_sales(ledger, *arguments, **options):
+        monkeypatch.setattr(Ledger, "fold", fold)
         stock(hub).post("before", -100, at=first_sale)
-        remove(older)
+        fold(ledger, *arguments, **options)
         stock(hub).post("after", -10, at=first_sale)
 
-    monkeypatch.setattr(long_ledgers._OlderMovements, "remove", remove_among_sales)
+    monkeypatch.setattr(Ledger, "fold", fold_among_sales)
     hub.a.read(hub.a.move("K", "M"))
     assert level(hub, "M") == 7890
 
@@ -172,22 +179,73 @@ class Killed(BaseException):
     pass
 
 
-@pytest.mark.parametrize("is_committed", [False, True])
-def test_a_kill_between_the_steps_of_a_rename_keeps_the_level(hub, first_sale, monkeypatch, is_committed):
-    write = Committer._write_checked
+def kill(hub, event, *, after_steps):
+    """Read an event, and restart in place of the batch or fold that follows so many."""
+    left = iter(range(after_steps))
 
-    def write_and_die(*arguments):
-        is_shortened = len(stock(hub).entries) < 2000
-        if is_committed or not is_shortened:
-            write(*arguments)
-        if is_shortened:
-            raise Killed
+    def dying(step):
+        def run_or_die(*arguments, **options):
+            if next(left, None) is None:
+                raise Killed
+            return step(*arguments, **options)
 
-    event = hub.a.move("K", "M")
-    with monkeypatch.context() as patch, pytest.raises(Killed):
-        patch.setattr(Committer, "_write_checked", write_and_die)
+        return run_or_die
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):
+        for owner, name in (hub.store.bucket, "batch"), (hub.store.bucket, "checked_batch"), (Ledger, "fold"):
+            patch.setattr(owner, name, dying(getattr(owner, name)))
         hub.a.read(event)
     hub.restart()
-    assert level(hub, "M" if is_committed else "K") == 8000
+
+
+def start_merging(hub):
+    with closing(_follow_records(hub.pipeline, "item", worker_for(hub.pipeline))) as task:
+        next(task)
+
+
+def rows_set_aside(hub):
+    return hub.rows(state.ROOT + "set-aside/")
+
+
+# The batch that is too large, 20 that shorten the ledger, a fold, the rename, and 20 that put the movements back.
+@pytest.mark.parametrize(("steps", "key"), [(2, "K"), (21, "K"), (22, "K"), (23, "M"), (24, "M"), (42, "M")])
+def test_a_kill_between_the_steps_of_a_rename_loses_no_movement(hub, first_sale, steps, key):
+    entries, event = stock(hub).entries, hub.a.move("K", "M")
+    kill(hub, event, after_steps=steps)
+    assert level(hub, key) == 8000
+    start_merging(hub)
+    assert (stock(hub, key).entries, rows_set_aside(hub)) == (entries, [])
     hub.a.read(event)
-    assert hub.records == {"M": {"x": 1, "n": 8000}}
+    assert (hub.records, stock(hub, "M").entries) == ({"M": {"x": 1, "n": 8000}}, entries)
+
+
+@pytest.mark.parametrize("steps", [2, 21, 22])
+def test_posts_and_renames_before_an_interrupted_rename_is_finished_count_once(hub, first_sale, steps):
+    kill(hub, event := hub.a.move("K", "M"), after_steps=steps)
+    stock(hub).post("sale 0", -1)
+    stock(hub).post("counted", -5)
+    stock(hub).post("sale 1", -101, at=first_sale)
+    stock(hub).post("late", -10, at=first_sale)
+    hub.a.read(event)
+    hub.a.read(hub.a.move("M", "N"))
+    start_merging(hub)
+    assert (level(hub, "N"), len(stock(hub, "N").entries), rows_set_aside(hub)) == (7890, 2003, [])
+
+
+def test_a_kill_during_a_deletion_brings_no_movement_back(hub, first_sale):
+    kill(hub, hub.a.delete("K"), after_steps=23)
+    start_merging(hub)
+    assert (hub.records, stock(hub).exists, rows_set_aside(hub)) == ({}, False, [])
+
+
+def test_a_refused_rename_leaves_a_long_ledger_as_it_was(hub, first_sale, monkeypatch):
+    entries, write = stock(hub).entries, Committer._write_checked
+
+    def refuse_when_short(committer, work, parts, ignored_by):
+        if any(part.delete for part in parts) and len(stock(hub).entries) < 2000:
+            raise ValueTooLarge("The record is too large.")
+        write(committer, work, parts, ignored_by)
+
+    monkeypatch.setattr(Committer, "_write_checked", refuse_when_short)
+    hub.a.read(hub.a.move("K", "M"))
+    assert (stock(hub).entries, len(hub.letters)) == (entries, 1)

@@ -1,7 +1,8 @@
 """Deletes or renames records whose ledgers have too many movements for one batch.
 
-Before the batch, a count replaces the older movements of each ledger that it deletes.  A renamed record gets the real
-count instead, and one movement that carries their sum until they have followed.  So no step changes a level.
+Before the batch, the older movements are *set aside* in rows of the hub's state.  For each row the ledger gets one
+movement with their sum, its *carry*, which moves with the record.  Afterwards each row is put back into the ledger that
+has its carry.  Each step is one batch that keeps the level and every id, so a restart can finish from any of them.
 
 The movements must not go ahead of the record.  After a crash, they would pass for late posts to the new key, and be
 forwarded to the record that had it last.
@@ -9,94 +10,102 @@ forwarded to the record that had it last.
 
 from __future__ import annotations
 
+import math
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from datetime import UTC, datetime
-from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, NamedTuple
 
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.terms import require_current_term
+from crdtsync.hub.records.departures import last_departure, present_key
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.rows import Part
-from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.store import state
 
 if TYPE_CHECKING:
     from crdtsync import Ledger
 
+SET_ASIDE = state.ROOT + "set-aside/"  # + entity/id of the carry: [key, its last departure, movements]
+CARRY = "~hub-carry-"  # begins the id of a carry
 STEP = 1000  # movements in one batch
-
-Entry = dict[str, Any]
-
-
-class _OlderMovements:
-    """The movements of a ledger up to a time."""
-
-    def __init__(self, ledger: Ledger, entries: list[Entry], until: datetime) -> None:
-        self._ledger, self._until = ledger, until
-        self._counts = [entry for entry in entries[:1] if "level" in entry]
-        self._movements = self._older(entries)
-        self._carry_id = "carry-" + state.digest(ledger.key, until.isoformat())
-
-    def _older(self, entries: list[Entry]) -> list[Entry]:
-        return sorted((each for each in entries if "id" in each and each["at"] <= self._until), key=itemgetter("at"))
-
-    def _sum_of(self, movements: list[Entry]) -> int:
-        return sum(each["amount"] for each in movements if all(each["at"] > count["at"] for count in self._counts))
-
-    def remove(self) -> None:
-        self._ledger.count(sum(each["level"] for each in self._counts) + self._sum_of(self._movements), at=self._until)
-        self._movements = self._older(self._ledger.entries)  # with any that have come since, or that it has backdated
-        self._ledger.fold(self._until, keep=0)
-
-    def with_carry(self, entries: list[Entry]) -> list[Entry]:
-        """Return the entries for the new key, given those that the ledger has now."""
-        carry = {"id": self._carry_id, "amount": self._sum_of(self._movements), "at": self._until}
-        count, *rest = entries
-        return [*([count] if count["at"] > self._until else self._counts), carry, *rest]
-
-    def replace_carry(self, store: state.State, target: Ledger) -> None:
-        """The latest come first, since a retry or a correction is most likely for them."""
-        left = self._sum_of(self._movements)
-        for end in range(len(self._movements), 0, -STEP):
-            step = self._movements[max(end - STEP, 0) : end]
-            left -= self._sum_of(step)
-            with store.bucket.batch():
-                add_entries(target, step)
-                target.post(self._carry_id, left, at=step[0]["at"])
+VOID = -1.0  # a fold removes a movement of 0 with this time, even without a count
 
 
-def _shorten(store: state.State, names: list[str]) -> dict[tuple[str, str], _OlderMovements]:
-    """Leave about STEP movements in all ledgers of these records together.  Returns the others, by record and field."""
-    ledgers = {
-        (name, field): store.bucket.map(name).ledger(field) for name in names for field in store.bucket.map(name)
-    }
-    ledgers = {place: ledger for place, ledger in ledgers.items() if ledger.exists}
-    now, removed = datetime.fromtimestamp(store.clock.time(), UTC), {}
-    for place, ledger in ledgers.items():
-        entries = ledger.entries
-        if older := sorted((each["at"] for each in entries if "id" in each), reverse=True)[STEP // len(ledgers) :]:
-            removed[place] = _OlderMovements(ledger, entries, min(older[0], now))
-            removed[place].remove()
-    return removed
+class _Movement(NamedTuple):
+    at: float
+    id: str
+    amount: int
+
+
+def _movements(ledger: Ledger) -> list[_Movement]:
+    """Return those that are not void, oldest first."""
+    found = (_Movement(each["at"].timestamp(), each["id"], each["amount"]) for each in ledger.entries if "id" in each)
+    return sorted(each for each in found if each.amount or each.at != VOID)
+
+
+def _ledgers(store: state.State, entity: str, key: str) -> list[Ledger]:
+    stored = store.bucket.map(f"{entity}:{key}")
+    return [ledger for field in stored if (ledger := stored.ledger(field)).exists]
+
+
+def _set_aside(store: state.State, entity: str, key: str, ledger: Ledger, kept: int) -> None:
+    """Leave the latest `kept` movements, and those of the future, which a count may yet give another time."""
+    since, now = last_departure(Work(store), entity, key), store.clock.time()
+    counted = at.timestamp() if (at := ledger.counted_at) else -math.inf
+    movements = [each for each in _movements(ledger) if each.at <= now]
+    for step in chunks(movements[: max(len(movements) - kept, 0)], STEP):
+        carry = CARRY + store.clock.unique_id()
+        with store.bucket.batch():
+            store.rows.put(f"{SET_ASIDE}{entity}/{carry}", [key, since, list(map(tuple, step))])
+            ledger.post(carry, sum(each.amount for each in step if each.at > counted), at=step[-1].at)
+            for each in step:
+                ledger.post(each.id, 0, at=VOID)
+            require_current_term()
+    ledger.fold(VOID, keep=0)
+
+
+def put_back(store: state.State, entity: str) -> None:
+    """Return all movements that are set aside to their ledgers.  Hold the pipeline's lock.
+
+    Those whose carry is gone, as with a deleted record, are dropped.
+    """
+    prefix, work = f"{SET_ASIDE}{entity}/", Work(store)
+    by_key: dict[str, dict[str, list[_Movement]]] = defaultdict(dict)
+    for carry, (key, since, step) in store.rows.items(prefix):
+        by_key[present_key(work, entity, key, since)][carry] = [_Movement(*each) for each in step]
+    for key, steps in by_key.items():
+        for ledger in _ledgers(store, entity, key):
+            amounts = {each.id: each.amount for each in _movements(ledger)}
+            for carry in sorted(steps.keys() & amounts.keys()):
+                with store.bucket.batch():
+                    for each in steps.pop(carry):  # one that was posted again meanwhile has its new amount
+                        ledger.post(each.id, amounts.get(each.id, each.amount), at=each.at)
+                    ledger.post(carry, 0, at=VOID)
+                    store.rows.delete(prefix + carry)
+                    require_current_term()
+            ledger.fold(VOID, keep=0)
+        store.rows.delete_all(prefix + carry for carry in steps)
 
 
 @contextmanager
 def shortened(store: state.State, parts: list[Part], renames: Mapping[str, str]) -> Iterator[None]:
-    """Shorten the ledgers in `parts`, so that the block can write them in one batch.
+    """Leave about STEP movements in the ledgers that `parts` delete, so that the block can write them in one batch.
 
     `renames` has the old names of records, by their new ones.
     """
-    require_current_term()
-    removed = _shorten(store, [f"{part.entity}:{part.keys[0]}" for part in parts if part.delete])
-    moves = []
-    for part in (each for each in parts if each.ledgers):
-        if old := renames.get(name := f"{part.entity}:{part.keys[0]}"):
-            # They are read again, since a program may have posted meanwhile.
-            part.ledgers = {field: store.bucket.map(old).ledger(field).entries for field in part.ledgers}
-            for field, entries in part.ledgers.items():
-                if older := removed.get((old, field)):
-                    part.ledgers[field] = older.with_carry(entries)
-                    moves.append((older, store.bucket.map(name).ledger(field)))
-    yield
-    for older, target in moves:
-        older.replace_carry(store, target)
+    records = [(part.entity, part.keys[0]) for part in parts if part.delete]
+    entities = sorted({entity for entity, _ in records})
+    for entity in entities:  # after an interruption, or an id could be set aside twice
+        put_back(store, entity)
+    ledgers = [(entity, key, ledger) for entity, key in records for ledger in _ledgers(store, entity, key)]
+    try:
+        for entity, key, ledger in ledgers:
+            _set_aside(store, entity, key, ledger, STEP // len(ledgers))
+        for part in (each for each in parts if each.ledgers):
+            if old := renames.get(f"{part.entity}:{part.keys[0]}"):
+                part.ledgers = {field: store.bucket.map(old).ledger(field).entries for field in part.ledgers}
+        yield
+    finally:
+        for entity in entities:
+            put_back(store, entity)
