@@ -142,6 +142,27 @@ def test_a_sale_that_a_write_has_erased_is_not_booked_as_a_gain(world, shop, mon
     assert (world.level(), shop.level("A")) == (58, 58)
 
 
+def test_by_default_a_cancellation_that_a_write_has_erased_is_asked_about(request, shop, monkeypatch):
+    monkeypatch.setattr(Webshop, "overwrites_levels", True)
+    world, write = request.getfixturevalue("stocked")("lower"), shop.write
+    order = shop.sell("A", 10)
+    settle(world)
+
+    def cancel_and_overwrite(item):
+        monkeypatch.setattr(shop, "write", write)
+        shop.cancel(order)
+        return write(dataclasses.replace(item, known={}))
+
+    monkeypatch.setattr(shop, "write", cancel_and_overwrite)
+    world.erp("receipts", sku="A", amount=3)
+    world.sync()
+    settle(world)
+    (conflict,) = world.conflicts()
+    assert (world.level(), shop.level("A")) == (53, 43)
+    world.resolve(conflict["id"], side="hub")
+    assert (world.level(), shop.level("A")) == (53, 53)
+
+
 def test_a_restock_beside_a_sale_that_met_no_write_is_booked(world, shop):
     shop.sell("A", 2)
     shop.move("A", 2)
