@@ -180,10 +180,10 @@ def note_former_keys(store: State, flow: str, former_keys: dict[str, str]) -> No
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, former_keys=former_keys)))
 
 
-def shared_form(key: str, packed: bytes) -> bytes:
-    """Return a row of the office's state as a site may see it, which for a gap is without the keys of rows."""
-    is_gap = key.startswith((state.GAPS, COMPARED))
-    return codec.pack(state.unpack_row(packed) | {"former_keys": {}}) if is_gap else packed
+def shared_form(packed: bytes) -> bytes:
+    """Return a stored gap of the office as a site may see it, which is without the keys of rows."""
+    gap = msgspec.convert(state.unpack_row(packed), OpenGap)
+    return codec.pack(msgspec.to_builtins(replace(gap, former_keys={})))
 
 
 def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:

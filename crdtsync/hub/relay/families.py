@@ -1,9 +1,11 @@
 """Lists the rows other than records and links that cross between the office and a site, and says whose each is.
 
 A row that is not listed stays in the bucket in which it was written.  So list a new kind of row here if one side writes
-it and the other reads it.  Never let a site see another system's rows of a family that can have a record's values.
+it and the other reads it.  A family that others than its owner read names its view.  Choose `whole` only if no
+such row can have a key or a value of a record, also in a text that a database or a person has written.
 
-The prefixes are below `~hub/`, or in the log bucket, and `*` stands for one part of a key.
+The prefixes are below `~hub/`, or in the log bucket, and `*` stands for one part of a key.  One that ends neither
+with `/` nor with `-` is a whole key.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from typing import Literal, NamedTuple
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.claims import table_id
+from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -31,6 +34,7 @@ class Family(NamedTuple):
     prefix: str
     owner: Owner
     readers: Readers
+    view: views.View  # what a site gets of a row that is not its own
     is_writable: bool  # by its owner, or by any site if it has none
     is_log: bool
 
@@ -40,35 +44,51 @@ class Family(NamedTuple):
         return ("" if self.is_log else state.ROOT) + self.prefix.partition("*")[0]
 
 
-def _families(
-    prefixes: str, owner: Owner, readers: Readers, *, is_writable: bool = True, is_log: bool = False
+def _shared(
+    prefixes: str, owner: Owner, readers: Readers, view: views.View, *, is_writable: bool = True, is_log: bool = False
 ) -> list[Family]:
-    return [Family(prefix, owner, readers, is_writable, is_log) for prefix in prefixes.split()]
+    return [Family(prefix, owner, readers, view, is_writable, is_log) for prefix in prefixes.split()]
+
+
+def _private(
+    prefixes: str, owner: Literal["names", "value", "first"], *, is_writable: bool = True, is_log: bool = False
+) -> list[Family]:
+    return _shared(prefixes, owner, "owner", views.whole, is_writable=is_writable, is_log=is_log)
 
 
 FAMILIES = [
     # The file, and the state of the whole hub.
-    *_families(
-        """format config key links/ reload had-branches invited/file invited/office/ counter-answers counter-forms/
+    *_shared(
+        """format key links/ reload had-branches invited/file invited/office/ counter-answers counter-forms/
         last-closed erased/ erasures/ unread-moves merge-requests-answered undecided/ held-question held-answer
-        counter-log/accepted/ ids/ ranges-allotted inventory/retired inventory/draining inventory/review
-        inventory/dropped/ released/ undone/ purge referring/ ids/*/highest""",
-        "none", "all", is_writable=False,
+        ids/* ids/*/brought/ ids/*/highest ranges-allotted inventory/retired inventory/draining inventory/review
+        inventory/dropped/ released/ purge referring/""",
+        "none", "all", views.whole, is_writable=False,
     ),
-    *_families("~hub/purge", "none", "all", is_writable=False, is_log=True),
+    *_shared("~hub/purge", "none", "all", views.whole, is_writable=False, is_log=True),
+    *_shared("config", "none", "all", views.description, is_writable=False),
+    *_shared("undone/", "none", "all", views.undo_outcome, is_writable=False),
+    *_shared("undos/", "first", "all", views.undo_request),  # a site puts its kept rows back only for a known undo
     # What any node may note about an entity or a record.  `notes.py` checks a site's writes.
-    *_families("joins/ large/ inventory/decisions/ ids/*/drawn/ news-wanted/", "none", "all"),
+    *_shared("joins/ large/ inventory/decisions/ ids/*/drawn/ news-wanted/", "none", "all", views.whole),
     # What each node has to know of all systems.
-    *_families("backfills/ restored/ lost-since/ forgetful/ ranges/*/ inventory/series/", "names", "all"),
+    *_shared("restored/ lost-since/ forgetful/ ranges/*/ inventory/series/", "names", "all", views.whole),
+    *_shared("backfills/", "names", "all", views.backfill),
     # What a site has to know of its own system and of the office's.
-    *_families(
-        """nodes/ identities/ paused/ gaps/ copied/ went-back/ additions/ additions/names/ known-tables/ table-models/
-        migrations/ column-notes/ followed-notes/ described/ tables/ successions/ recopies/ generated/ readings/
-        mapped/ renewed/ adapted/ untranslated/ former/ in-step/ compared-gaps/""",
-        "names", "office",
+    *_shared(
+        """identities/ paused/ copied/ went-back/ additions/ additions/names/ known-tables/ table-models/ migrations/
+        followed-notes/ described/ tables/ successions/ recopies/ generated/ readings/ mapped/ renewed/ untranslated/
+        former/ in-step/""",
+        "names", "office", views.whole,
     ),
+    *_shared("nodes/", "names", "office", views.heartbeat),
+    *_shared("gaps/ compared-gaps/", "names", "office", views.gap),
+    *_shared("column-notes/", "names", "office", views.column_note),
+    # What the office notes about a record.
+    *_shared("held/", "record", "owner", views.held_row, is_writable=False),
+    *_shared("duplicates/", "record", "owner", views.forward, is_writable=False),
     # What concerns only one system.
-    *_families(
+    *_private(
         """positions/ deliveries/ notes/ progress/ backfill-requests/ redeliveries/ verify/ runs/*/ runs-wanted/ brakes/
         allowed/ previews/ returned/ identity-questions/ copy-questions/ successor-notices/ rights/ schemas/
         foreign-keys-at-risk/ stray-ids/ renamed-ids/ ids-wanted/*/ ids/*/set-up/ ids/*/doubts/ ids/*/searched/
@@ -76,28 +96,24 @@ FAMILIES = [
         claims/ claimed/ withheld/ surveys/ subsets/ renames/notices/ renames/office/positions/
         renames/office/receipts/ counter-log/pages/ counter-log/unfinished/ counter-log/receipts/*/
         inventory/systems/ inventory/objects/
-        inventory/own-rows/ inventory/retained/ discarded/ withdrawn/ ids/*/assigned/""",
-        "names", "owner",
+        inventory/own-rows/ inventory/retained/ discarded/ withdrawn/ ids/*/assigned/ adapted/
+        described/*/local-ids-""",
+        "names",
     ),
-    *_families(
-        "invited/sites/ invited/refused/ inventory/removed-sites/ renames/last/", "names", "owner", is_writable=False
+    *_private("invited/sites/ invited/refused/ inventory/removed-sites/ renames/last/", "names", is_writable=False),
+    *_private(
+        "queues/in/ queues/out/ verified/ purges/ kept/ kept-returned/ put-back/ put-back-done/*/", "names", is_log=True
     ),
-    *_families(
-        "queues/in/ queues/out/ verified/ purges/ kept/ kept-returned/ put-back/ put-back-done/*/",
-        "names", "owner", is_log=True,
-    ),
-    *_families("dead/ open/ conflicts/", "value", "owner"),
-    *_families("held/ duplicates/", "record", "owner", is_writable=False),
-    *_families(
+    *_private("dead/ open/ conflicts/", "value"),
+    *_private(
         """openings/ joins-added/ returning/ duplicate-edits/ overlaps/ reused/ renames/office/requests/
         listed-edits/ inventory/former-places/ heads/ pieces/""",
-        "first", "owner",
+        "first",
     ),
-    *_families("undos/", "first", "all"),  # a site puts its kept rows back only for an undo that it knows
-    *_families("events/ minutes/ queues/merge/ ~hub/heads/ ~hub/pieces/", "first", "owner", is_log=True),
+    *_private("events/ minutes/ queues/merge/ ~hub/heads/ ~hub/pieces/", "first", is_log=True),
 ]  # fmt: skip
 # A site that was restored notes that for itself.  The office's later rows replace its own.
-OVERRIDABLE = _families("restored version-floor", "none", "all", is_writable=False)
+OVERRIDABLE = _shared("restored version-floor", "none", "all", views.whole, is_writable=False)
 FAMILIES += OVERRIDABLE
 # These change with each sale anywhere.  A site that does not own such a row gets it with whatever it gets next.
 UNHURRIED = ("identities/", "ids/*/highest", "ranges/*/")
@@ -105,7 +121,7 @@ UNHURRIED = ("identities/", "ids/*/highest", "ranges/*/")
 
 def _pattern(family: Family) -> str:
     pattern = re.escape(("" if family.is_log else state.ROOT) + family.prefix).replace(r"\*", "[^/]+")
-    return pattern if family.prefix.endswith("/") else pattern + r"\Z"
+    return pattern if family.prefix.endswith(("/", "-")) else pattern + r"\Z"
 
 
 _BY_BUCKET = {
@@ -154,8 +170,6 @@ class Names:
         part = rest.partition("/")[0]
         if family.prefix.startswith("kept"):
             part = part.partition("-")[0]
-        elif family.prefix == "described/" and (asker := self._systems.get(rest.split("/")[1])):
-            return asker
         return self._systems.get(part) or self._systems.get(part.partition(".")[0], "")
 
 
@@ -166,4 +180,4 @@ def _names_of_flow(route: Route) -> Iterator[str]:
     yield from (digest(flow.name), digest(flow.name)[:12], digest(flow.name, flow.first_resource))
     yield from (digest(flow.entity, flow.link), digest(flow.entity, flow.link)[:12], digest(flow.entity, flow.system))
     yield from (digest(flow.system, flow.entity)[:12], digest(flow.system, flow.table_like))
-    yield f"local-ids-{state.short_digest(f'{flow.system}/{flow.entity}')}"  # the answer to its `IdRequest`
+    yield state.short_digest(f"{flow.system}/{flow.entity}")  # the answer to its `IdRequest`

@@ -17,7 +17,6 @@ from crdtsync.hub.records.duplicates import FORWARDS
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
 from crdtsync.hub.records.merged import is_parking_key
-from crdtsync.hub.recovery.open_gaps import shared_form
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of
@@ -231,25 +230,13 @@ class Exchange:
         if row.key.startswith((state.HEADS, state.PIECES)):
             return present
         if name := record_in(family, packed):
-            if not self._holds(*name) or self._links.is_outside(*name):
-                return None
-            return views.forward(packed, self._links.is_member) if row.key.startswith(FORWARDS) else packed
-        owner = self.owners.of(row, family, rest, packed)
-        if owner == self._system:
+            is_reader = self._holds(*name) and not self._links.is_outside(*name)
+        elif (owner := self.owners.of(row, family, rest, packed)) == self._system:
             return self._notice(packed, present) if row.key.startswith(site_renames.NOTICES) else packed
-        if not (family.readers == "all" or (family.readers == "office" and owner == OFFICE)):
-            return None
-        if row.key == state.CONFIG:
-            return views.description(self._hub, packed, {self._system, *self.owners.office})
-        if row.key.startswith(state.HEARTBEATS):
-            return views.heartbeat(packed, present)
-        if row.key.startswith(undo_log.REQUESTS):
-            return views.undo_request(packed)
-        if row.key.startswith(undo_log.OUTCOMES):
-            return views.undo_outcome(packed, self._holds)
-        if row.key.startswith(state.BACKFILLS):
-            return views.backfill(packed, present)
-        return shared_form(row.key, packed)
+        else:
+            is_reader = family.readers == "all" or (family.readers == "office" and owner == OFFICE)
+        viewer = views.Viewer(self._hub, self._system, self.owners.office, self._holds, self._links.is_member, present)
+        return family.view(packed, viewer) if is_reader else None
 
     def _notice(self, packed: bytes, present: bytes | None) -> bytes:
         """A site has to take every notice.  One about a record that it has never had says nothing."""

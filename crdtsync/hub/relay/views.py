@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from crdtsync.hub.records.duplicates import decode_forward
 from crdtsync.hub.records.merged import Merged, StandIn
 from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.records.unmerged import as_taken
+from crdtsync.hub.recovery import held_rows, open_gaps
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, fields_of
@@ -25,31 +26,16 @@ from crdtsync.hub.store.logs.change_log import Change
 from crdtsync.hub.store.state import State
 
 Value = dict[str, Any]
-# A task's texts can quote keys and values.
-TEXTS = ("warnings", "notes", "held_rows", "blocked")
+# What a site gets of a task's status.  The rest can quote keys and values, as warnings and the runs of a saga do.
+OF_TASK = (
+    "state", "failures", "succeeded", "waiting_for", "read_until", "backlog", "gauges", "has_looked", "clock_ahead",
+    "reviewed", "incomplete",
+)  # fmt: skip
 ERROR = "See `crdtsync hub status` at the office."
 BEAT_SHARE = 0.5  # of the time for which the office's hub rests, after which a site gets a heartbeat without news
 
 _unpacked = lru_cache(16)(state.unpack_row)  # each site gets a view of the same row
 _decode_request, _decode_outcome = codec.decoder(undo_log.Request), codec.decoder(undo_log.Outcome)
-
-
-def description(store: State, packed: bytes, systems: Collection[str]) -> bytes:
-    whole: Value = _unpacked(packed)
-    own = {
-        "systems": {name: each for name, each in whole["systems"].items() if name in systems},
-        "flows": [flow for flow in whole["flows"] if flow["system"] in systems],
-    }
-    return store.pack_large(whole | own)
-
-
-def backfill(packed: bytes, present: bytes | None) -> bytes:
-    """Return another system's backfill without its last key.  Whether it has read any row is all that counts."""
-    row: Value = _unpacked(packed)
-    is_unchanged = present and all(state.unpack_row(present).get(name) == row[name] for name in ("id", "state"))
-    if present and is_unchanged and bool(state.unpack_row(present)["done"]) == bool(row["done"]):
-        return present
-    return codec.pack(row | {"position": None})
 
 
 def record_outside(packed: bytes | None, copy: bytes | None, system: str, links: Mapping[str, Link]) -> bytes:
@@ -100,30 +86,86 @@ def link_to_deleted(link: Link) -> bytes:
     return replace(Link(link.version, synced=link.synced, unmerged=link.unmerged), **existence).pack({})
 
 
-def forward(packed: bytes, is_member: Callable[[str, str], bool]) -> bytes:
+# -- the views that `families.py` names
+
+
+class Viewer(NamedTuple):
+    """The site that gets a row.  Its two functions take the entity and the key of a record."""
+
+    hub: State
+    system: str
+    office: Collection[str]  # the office's systems
+    holds: Callable[[str, str], bool]
+    is_member: Callable[[str, str], bool]
+    present: bytes | None  # the row as the site has it
+
+
+View = Callable[[bytes, Viewer], bytes]
+
+
+def whole(packed: bytes, _: Viewer) -> bytes:
+    return packed
+
+
+def description(packed: bytes, site: Viewer) -> bytes:
+    row, systems = _unpacked(packed), {site.system, *site.office}
+    own = {
+        "systems": {name: each for name, each in row["systems"].items() if name in systems},
+        "flows": [flow for flow in row["flows"] if flow["system"] in systems],
+    }
+    return site.hub.pack_large(row | own)
+
+
+def backfill(packed: bytes, site: Viewer) -> bytes:
+    """Return another system's backfill without its last key.  Whether it has read any row is all that counts."""
+    row, present = _unpacked(packed), site.present
+    is_unchanged = present and all(state.unpack_row(present).get(name) == row[name] for name in ("id", "state"))
+    if present and is_unchanged and bool(state.unpack_row(present)["done"]) == bool(row["done"]):
+        return present
+    return codec.pack(row | {"position": None})
+
+
+def gap(packed: bytes, _: Viewer) -> bytes:
+    return open_gaps.shared_form(packed)
+
+
+def column_note(packed: bytes, _: Viewer) -> bytes:
+    """Leave out the value that the earlier rows have got with a new column.  They may all be another site's."""
+    return codec.pack(_unpacked(packed) | {"fill": None})
+
+
+def held_row(packed: bytes, _: Viewer) -> bytes:
+    """Leave out the previews and their notes, which quote the rows that an answer would join with this one."""
+    row = {name: value for name, value in _unpacked(packed).items() if name not in held_rows.NOTES}
+    return codec.pack(row | {"sides": [side | {"results": []} for side in row["sides"]]})
+
+
+def forward(packed: bytes, site: Viewer) -> bytes:
     """Return what has become of a duplicate, without the key of a kept record that is outside the subset."""
-    whole = decode_forward(packed)
-    return packed if is_member(whole.entity, whole.kept) else codec.pack(replace(whole, kept=""))
+    row = decode_forward(packed)
+    return packed if site.is_member(row.entity, row.kept) else codec.pack(replace(row, kept=""))
 
 
-def undo_request(packed: bytes) -> bytes:
+def undo_request(packed: bytes, _: Viewer) -> bytes:
     """Return somebody else's request without its texts, which can name any row."""
     return codec.pack(replace(_decode_request(packed), by="", reason="", selection=""))
 
 
-def undo_outcome(packed: bytes, holds: Callable[[str, str], bool]) -> bytes:
-    """`holds` says for an entity and a key whether the site has that record."""
+def undo_outcome(packed: bytes, site: Viewer) -> bytes:
     outcome = _decode_outcome(packed)
-    return codec.pack(replace(outcome, skipped=[each for each in outcome.skipped if holds(each.entity, each.key)]))
+    return codec.pack(replace(outcome, skipped=[each for each in outcome.skipped if site.holds(each.entity, each.key)]))
 
 
-def heartbeat(packed: bytes, present: bytes | None) -> bytes:
-    """Return a heartbeat of the office.  That of a busy office changes every second, and a site needs only its news."""
+def heartbeat(packed: bytes, site: Viewer | None) -> bytes:
+    """Return a heartbeat of the office.  That of a busy office changes every second, and a site needs only its news.
+
+    Without a `site`, it is the latest in any case.
+    """
     beat: Value = _unpacked(packed)
-    if present is not None and not has_news(beat, state.unpack_row(present)):
-        return present
+    if site is not None and site.present is not None and not has_news(beat, state.unpack_row(site.present)):
+        return site.present
     workers = {
-        name: {key: value for key, value in worker.items() if key not in TEXTS} | {"error": worker["error"] and ERROR}
+        name: {key: value for key, value in worker.items() if key in OF_TASK} | {"error": worker["error"] and ERROR}
         for name, worker in beat["workers"].items()
     }
     return codec.pack(beat | {"workers": workers, "absent": {}, "serves": []})

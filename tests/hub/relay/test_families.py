@@ -16,7 +16,7 @@ NOT_LISTED = {
         invited/revoked-grants/""",
     "only the office uses them": """found/ held-levels/ duplicate-answers/ lost/ concurrent/ policies/ converted/
         departures/ shared/ copies/heads/ copies/pages/ counter-log/compared counter-log/noted/ invited/former/
-        inventory/file seen-tables/ alerts/early alerts/causes/ alerts/given-up/""",
+        inventory/file seen-tables/ alerts/early alerts/causes/ alerts/given-up/ counter-log/accepted/""",
     "each side has its own": """cursors/ log-places/ flow-starts/ changes-from/ forced/ unnoted/ sent/ drawn/
         privacy/ emptied-counters/""",
     "a site has no partitions": "partitions/ dispatched/ unread/",
@@ -39,5 +39,5 @@ def prefixes():
 
 
 def test_each_kind_of_row_crosses_or_has_a_reason_not_to():
-    listed = {family.prefix.removesuffix("*/") for family in FAMILIES if not family.is_log}
+    listed = {family.prefix.removesuffix("*/").removesuffix("*") for family in FAMILIES if not family.is_log}
     assert set(prefixes()) - listed == {prefix for some in NOT_LISTED.values() for prefix in some.split()}
