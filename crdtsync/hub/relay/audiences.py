@@ -8,7 +8,7 @@ and the sites that this concerns wait until it has.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache, lru_cache
 from itertools import chain
 from typing import Any, Literal
@@ -21,7 +21,8 @@ from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
 from crdtsync.hub.relay.dangling import Dangling
 from crdtsync.hub.rules.privacy.joins import Row
-from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Node, Reach, Sites
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Node, Orphan, Reach, Sites
+from crdtsync.hub.rules.subsets.orphans import has_left
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Unusable, origins, stored_tables
 from crdtsync.hub.spec import HubConfig
@@ -36,19 +37,26 @@ Readiness = Literal["ready", "waiting", "unusable"]
 
 
 class _Group:
-    def __init__(self, store: State, shape: Shape, graph: Graph, dangling: Dangling) -> None:
-        self._store, self.shape, self.graph, self._dangling = store, shape, graph, dangling
+    def __init__(self, store: State, shape: Shape, dangling: Dangling, buckets: Mapping[str, State]) -> None:
+        self._store, self.shape, self._dangling, self._buckets = store, shape, dangling, buckets
+        self.graph = Graph(self._has_left)
         self.rules: dict[str, dict[str, TableRule]] = {}  # by system and entity
         self.waiting: Sites = set()  # for `reading` to end
         self.reading: Iterator[dict[Name, Sites]] | None = None
 
     def configure(self, config: HubConfig, rules: dict[str, dict[str, TableRule]]) -> None:
-        self._reader = RowReader(config)
+        self._config, self._reader = config, RowReader(config)
         self._cached_matches = lru_cache(VALUES_CACHED)(self._sites_matching)
         new = {system for system in rules if rules[system] != self.rules.get(system)}
         self.rules, self.waiting = rules, (self.waiting | new) & rules.keys()
         if new:
             self.reading = self._read_all()
+
+    def _has_left(self, orphan: Orphan) -> bool:
+        if orphan.site not in self.rules:
+            return False
+        is_leaving = any(sites.leaving(self._buckets[orphan.site], orphan.entity, [orphan.key]))
+        return is_leaving or has_left(self._store, self._config, self.shape, orphan)
 
     def _read_all(self) -> Iterator[dict[Name, Sites]]:
         for entity in self.shape.joins:
@@ -97,10 +105,7 @@ class Audiences:
         self._entities: dict[str, set[str]] = {}  # by system
         self._filling: Filling | None = None
         self._editions = Counter[str]()
-        self.departures: dict[str, Callable[[str, str], bool]] = {}  # by system, its `Links.has_left`
-
-    def _has_left(self, system: str, name: Name) -> bool:
-        return system in self.departures and self.departures[system](*name)
+        self.buckets: dict[str, State] = {}  # of the sites, by system
 
     def configure(self, config: HubConfig, systems: list[str]) -> None:
         """Take the file and the tables as they are now."""
@@ -110,7 +115,7 @@ class Audiences:
         shapes = self._shapes(config, [system for system in systems if config.systems[system].subset])
         self._group_of, groups = {}, {}
         for name, some in grouped(shapes, lambda system: _digest(shapes[system])).items():
-            group = self._groups.get(name) or _Group(self._store, shapes[some[0]], Graph(self._has_left), self.dangling)
+            group = self._groups.get(name) or _Group(self._store, shapes[some[0]], self.dangling, self.buckets)
             groups[name] = group
             group.configure(config, {system: shapes[system].rules for system in some})
             self._group_of |= dict.fromkeys(some, group)

@@ -137,16 +137,6 @@ class Links:
     def is_member(self, entity: str, key: str) -> bool:
         return self._audiences.has(self._system, entity, key)
 
-    def has_left(self, entity: str, key: str) -> bool:
-        """Return whether a record is leaving the site, or the site has removed its row."""
-        stand_ins = read_merged(Row(False, state.merged_prefix(entity) + key).read(self._hub)).stand_ins
-        links = (
-            link_in(stand_ins[prefix].link) if prefix in stand_ins else link_of(self._hub, entity, key, prefix, info)
-            for prefix, info in self.own(entity).items()
-        )
-        is_removed = any(link.known and not link.may_exist for link in links)
-        return is_removed or any(sites.leaving(self._copy.store, entity, [key]))
-
     def may_rename(self, entity: str, key: str, to: str) -> bool:
         """Return whether both keys are open to the site, and the new one connects the row with no foreign rows."""
         if not (self.may_change(entity, key) and self.may_change(entity, to)):

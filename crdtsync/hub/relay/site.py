@@ -73,7 +73,7 @@ class ServedSite:
         self.note_writes()
         self.copy = SiteCopy(hub, site.name, self.note_writes)
         self.links = Links(hub, site.system, self.copy, refusals, audiences)
-        audiences.departures[site.system] = self.links.has_left
+        audiences.buckets[site.system] = self.copy.store
         self.records = Records(hub, site.system, self.copy, self.links, audiences)
         self.exchange = Exchange(hub, site.system, self.copy, self.links, self.records, refusals)
         self.due_rows: dict[Row, None] = {}

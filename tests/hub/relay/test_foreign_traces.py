@@ -36,6 +36,46 @@ def test_a_row_that_loses_its_parent_does_not_return_to_the_branch_that_has_ente
     assert not leaks and company.tills[1].rows(SALES) == []
 
 
+GIVE = "UPDATE sale SET customer = 'c2', note = 'private'"
+MOVE = "UPDATE customer SET branch_id = 2 WHERE code = 'c1'; UPDATE sale SET note = 'private'"
+ORPHANINGS = [
+    f"{GIVE}; UPDATE sale SET customer = NULL",
+    f"{MOVE}; UPDATE sale SET customer = NULL",
+    f"PRAGMA foreign_keys = OFF; {MOVE}; DELETE FROM customer WHERE code = 'c1'",
+    "PRAGMA foreign_keys = OFF; UPDATE sale SET customer = 'private'",
+]
+
+
+@pytest.mark.parametrize("statements", ORPHANINGS)
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_row_that_moves_and_loses_its_parent_at_once_leaves(company, monkeypatch, statements, is_stopped):
+    company, leaks = company(), watch(monkeypatch, "branch1", "private")
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    clock.sleep(5)
+    if is_stopped:
+        company.office.stop()
+    company.erp.run(*statements.split("; "))
+    if is_stopped:
+        company.start_office()
+    company.has(1, SALES, [])
+    assert not leaks and company.erp.rows(SALES) == [("x",)]
+
+
+def test_a_row_that_only_loses_its_parent_stays_and_takes_later_edits(company):
+    company = company(1)
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    company.erp.run("UPDATE sale SET note = 'seen'")
+    company.has(1, "SELECT note FROM sale", [("seen",)])
+    company.erp.run("UPDATE sale SET customer = NULL")
+    company.has(1, "SELECT customer FROM sale", [(None,)])
+    company.office.stop()
+    company.erp.run("UPDATE sale SET note = 'paid'")
+    company.start_office()
+    company.has(1, "SELECT note FROM sale", [("paid",)])
+
+
 def test_a_row_without_a_parent_stays_at_the_branch_that_has_entered_it(company):
     company = company(1)
     company.tills[1].run("INSERT INTO sale VALUES ('x', NULL, '')")

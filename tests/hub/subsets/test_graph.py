@@ -63,7 +63,7 @@ def test_each_site_gets_its_members_and_hears_of_each_move(seed):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_moves_lead_to_the_right_members(seed):
-    random, moves, stored = Random(seed), Moves("A"), set()
+    random, moves, stored = Random(seed), Moves("A", Graph()), set()
     for changed, nodes in random_changes(random):
         moves.update("row", changed)
         if random.random() < 0.7:
@@ -74,7 +74,7 @@ def test_the_moves_lead_to_the_right_members(seed):
 
 def steps_beside(rows):
     """Return SQLite's work for a new child, and for the move of another parent, beside a parent of so many rows."""
-    moves, steps = Moves("A"), []
+    moves, steps = Moves("A", Graph()), []
     child = Node((), "", [], [("large", True), ("small", False)])
     moves.update("parent", {name: Node((), "", [name], []) for name in ("large", "other")})
     moves.update("child", dict.fromkeys(map(str, range(rows)), child))

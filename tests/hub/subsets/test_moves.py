@@ -56,6 +56,25 @@ def test_a_row_that_is_entered_outside_the_subset_leaves_although_nothing_else_h
 
 
 @long
+@pytest.mark.parametrize("is_seen", [False, True])
+def test_a_row_that_loses_its_parent_elsewhere_does_not_return_to_the_branch_that_has_entered_it(chain, is_seen):
+    office, leeds, york = chain.open()
+    leeds.run(*new_sale("s", "ann"))
+    holds(office, ANN, BOB, "s sx sy")
+    move = f"UPDATE sale SET customer_id = {id_of('customer', 'bob')}, name = 'bobs' WHERE name = 's'"
+    if is_seen:
+        office.run(move)
+        holds(york, BOB, "bobs sx sy")
+        holds(leeds, ANN)
+    chain.stop()
+    office.run(move, "UPDATE sale SET customer_id = NULL WHERE name = 'bobs'")
+    chain.start()
+    holds(york, BOB)
+    holds(leeds, ANN)
+    assert chain.is_in_step() and names_in(leeds) == sorted(ANN.split())
+
+
+@long
 def test_a_row_brings_its_parent_without_the_other_children_for_as_long_as_it_needs_it(chain, kinds):
     office, leeds, york = chain.open(kinds)
     office.run(f"INSERT INTO visit (name, branch_id, customer_id) VALUES ('v', 1, {id_of('customer', 'bob')})")

@@ -38,8 +38,8 @@ class Move(NamedTuple):
 class Moves:
     """Only one thread at a time may use it."""
 
-    def __init__(self, system: str) -> None:
-        self._system, self._graph, self._db = system, Graph(), sqlite3.connect("", check_same_thread=False)
+    def __init__(self, system: str, graph: Graph) -> None:
+        self._system, self._graph, self._db = system, graph, sqlite3.connect("", check_same_thread=False)
         weakref.finalize(self, self._db.close)
         self._db.executescript(SCHEMA)
 

@@ -10,13 +10,15 @@ has, except those that are marked as leaving; see `relay/records.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
 from crdtsync.hub.records.stored import read_creator
 from crdtsync.hub.rules.privacy.joins import Row
-from crdtsync.hub.rules.subsets.graph import Node
+from crdtsync.hub.rules.subsets.graph import Graph, Node
 from crdtsync.hub.rules.subsets.moves import Move, Moves
+from crdtsync.hub.rules.subsets.orphans import has_left
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, is_edited, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Tables
 from crdtsync.hub.spec import HubConfig
@@ -37,7 +39,7 @@ class Selection:
         self._config, self._store, self._system, self._log = config, store, system, ChangeLog(store)
         self._condition = config.systems[system].subset
         self._reader, self._filling = RowReader(config), Filling(config, store)
-        self.members, self.moves, self.shape = Members(store, system), Moves(system), Shape({}, {})
+        self.members, self.moves, self.shape = Members(store, system), Moves(system, Graph()), Shape({}, {})
         self._cursors: list[Cursor] = []
 
     # -- the tables
@@ -72,7 +74,8 @@ class Selection:
 
         Under the same condition, the members can only have changed through edits that the last graph has not followed.
         """
-        self.moves, self.shape, is_edit = Moves(self._system), shape, bool(self._rules_under_condition())
+        graph = Graph(partial(has_left, self._store, self._config, shape))
+        self.moves, self.shape, is_edit = Moves(self._system, graph), shape, bool(self._rules_under_condition())
         self._cursors = [Cursor.at_end(self._log, entity, self._store.clock.time()) for entity in shape.joins]
         for entity in shape.joins:
             was_whole = shape.rules[entity].is_divided and not self.members.is_divided(entity)
