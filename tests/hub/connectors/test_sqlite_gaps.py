@@ -167,6 +167,17 @@ def test_a_chore_is_no_gap(db, chore):
     assert keys(events) == ["A"] and not gaps
 
 
+@pytest.mark.parametrize("migration", ["", "ALTER TABLE products ADD COLUMN weight"])
+def test_another_way_to_decode_a_column_is_no_gap_and_hides_none(db, migration):
+    db.run("ALTER TABLE products ADD COLUMN stock DECIMAL(12, 2)")
+    position = next(db.connector().stream(None)).position
+    db.run(f"INSERT INTO products (sku, stock) VALUES ('A', 0.1 + 0.2); {migration}")
+    as_counter = '[entities.product.fields]\nstock = { merge = "sum", type = "decimal" }'
+    (event,), gaps, position = read_on(db.connector(as_counter).stream(position))
+    assert (event.data["stock"], kinds(gaps)) == (0.3, [("lost", "products")] if migration else [])
+    assert read_on(db.connector().stream(position))[:2] == ([], [])
+
+
 def test_a_dropped_column_is_not_read_as_null(db):
     db.run("CREATE UNIQUE INDEX names ON products (name)")
     stream = db.stream()

@@ -26,9 +26,11 @@ from crdtsync.hub.connectors.sqlite.change_table import (
     event_of,
     parsed_layout,
 )
-from crdtsync.hub.connectors.sqlite.layout import layout_of
+from crdtsync.hub.connectors.sqlite.layout import Layout, layout_of
 from crdtsync.hub.connectors.sqlite.migrations import (
     KEPT_IDENTITY,
+    RECORDING,
+    description_in,
     recorded_tables,
     rename_unread_changes,
     with_identity,
@@ -101,7 +103,7 @@ class Installation:
         self._changes.create(self.width)
         statements = self._statements()
         digests = dict.fromkeys([*(self._digests or ()), *self._resources], NOT_FOLLOWED)
-        digests |= {table: _digest(triggers) for table, triggers in self.needed.items()}
+        digests |= {table: _digest(each.description, each.layout) for table, each in self.needed.items()}
         renamed = self._follow_renames()
         reasons = {table: reason for table, triggers in self.needed.items() if (reason := self._missed(triggers))}
         reasons |= {table: f"The table {old}{RENAMED.format(table)}" for table, old in renamed.items()}
@@ -151,7 +153,7 @@ class Installation:
         if self._digests is None:
             is_same = triggers.description in found[0].statement
         else:
-            is_same = self._digests[table] == _digest(triggers)
+            is_same = self._digests[table] == _digest(_with_recorded_kinds(triggers, found[0]), triggers.layout)
         return "" if is_same else ALTERED.format(table)
 
     def _has_moved(self, table: str) -> bool:
@@ -198,5 +200,14 @@ def is_current(changes: ChangeTable, flows: Sequence[Flow]) -> bool:
         return False
 
 
-def _digest(triggers: Triggers) -> str:
-    return xxh3_64_hexdigest((triggers.description + triggers.layout.definition).encode())
+def _with_recorded_kinds(triggers: Triggers, for_inserts: Installed) -> str:
+    """Return the table's present description, with the kinds that an installed trigger records.
+
+    Kinds say only how the hub decodes a value.  They change with its file, and no row changes with them.
+    """
+    match = RECORDING.search(for_inserts.statement)
+    return triggers.describe(list(triggers.layout.columns), description_in(match)[3] if match else {})
+
+
+def _digest(description: str, layout: Layout) -> str:
+    return xxh3_64_hexdigest((description + layout.definition).encode())

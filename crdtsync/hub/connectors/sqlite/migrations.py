@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_hexdigest
 
@@ -37,12 +37,17 @@ def recorded_tables(changes: ChangeTable) -> Iterator[Recorded]:
     query = "SELECT tbl_name, sql FROM sqlite_master WHERE type = 'trigger' AND name GLOB ?"
     for table, statement in changes.db.rows(query, f"{changes.name}:*:insert"):
         if (match := RECORDING.search(statement)) and (entry := changes.db.entry(table)):
-            recorded_name, recorded, *_ = json.loads(match[1][1:-1].replace("''", "'"))
+            recorded_name, recorded, *_ = description_in(match)
             names = [name[1:-1].replace('""', '"') if name[0] == '"' else name for name in NAME.findall(match[2])]
             if len(names) == len(recorded):
                 kept = KEPT_IDENTITY.search(statement)
                 identity = kept[1] if kept else xxh3_64_hexdigest(match[1].encode())
                 yield Recorded(identity, recorded_name, entry.name, dict(zip(recorded, names, strict=True)))
+
+
+def description_in(recording: re.Match[str]) -> Any:
+    """Return the table's name, columns, keys and kinds from a match of `RECORDING`."""
+    return json.loads(recording[1][1:-1].replace("''", "'"))
 
 
 def with_identity(statement: str, identity: str) -> str:

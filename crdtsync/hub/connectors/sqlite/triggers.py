@@ -33,7 +33,7 @@ class Triggers:
         self.width = len(layout.columns) + len(keys) + 2 * len(counters)  # the most values that one of them records
         self._counters = counters
         self._permanent = set(keys) & set(layout.primary_key)
-        self.description = self._describe(list(layout.columns))
+        self.description = self.describe(list(layout.columns))
         self._prefix = f"{change_table}:{layout.name}:"
         self._changes = quote(change_table)
         self._table = quote(layout.name)
@@ -53,7 +53,7 @@ class Triggers:
         bodies = {
             "insert": ("AFTER INSERT", [*replaced, self._record_row("insert", [])]),
             "update": ("AFTER UPDATE", [*replaced, self._record_row("update", [*old_keys, *self._old_counters()])]),
-            "delete": ("AFTER DELETE", [self._record("delete", self._describe(self.keys), old_keys, "")]),
+            "delete": ("AFTER DELETE", [self._record("delete", self.describe(self.keys), old_keys, "")]),
         }
         if not self.keys:
             old_row = [f"(SELECT OLD.{quote(name)})" for name in self._deleted]
@@ -86,8 +86,10 @@ class Triggers:
     def _droppable(self, columns: Iterable[str]) -> list[str]:
         return [name for name in columns if name not in self._permanent]
 
-    def _describe(self, columns: list[str]) -> str:
-        return literal(json.dumps([self.layout.name, columns, self.keys, self.layout.kinds]))
+    def describe(self, columns: list[str], kinds: dict[str, str] | None = None) -> str:
+        """Return the SQL literal that is recorded with a change.  The `kinds` are by default the present ones."""
+        kinds = self.layout.kinds if kinds is None else kinds
+        return literal(json.dumps([self.layout.name, columns, self.keys, kinds]))
 
     def _is_row(self, which: str) -> str:
         return " AND ".join(f"t.{quote(name)} = {which}.{quote(name)}" for name in self.layout.locator)
@@ -134,7 +136,7 @@ class Triggers:
         if droppable := self._droppable(self.keys):
             remains = f"SELECT 1 FROM (SELECT {_nulls(droppable)}) WHERE EXISTS ({remains})"
         source = f" FROM {self._changes} note WHERE note.{self._is_note} AND NOT EXISTS ({remains})"
-        deletions = self._record("delete", self._describe(self._deleted), noted, source)
+        deletions = self._record("delete", self.describe(self._deleted), noted, source)
         return [deletions, f"DELETE FROM {self._changes} WHERE {self._is_note}"]
 
 
