@@ -27,8 +27,8 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     if (row["kind"], row["status"]) == (held_rows.KIND, "open") and is_about_flow(row):
         return _with_held_rows(store, row)
     if is_about_flow(row) and row.get("incident") and row["status"] == "open":
-        work = Work(store)
-        current = [[each for each in side.get("results", ()) if _is_at_stake(work, each)] for side in row["sides"]]
+        work, links = Work(store), next((f.links for f in hub.flows if f.name == row["flow"] and f.two_way), "")
+        current = [_still_at_stake(work, row, side, links) for side in row["sides"]]
         return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], current, strict=True)]}
     if (row["kind"], row["status"]) == (repeats.KIND, "open"):
         return _with_repeat_results(store, row)
@@ -75,10 +75,26 @@ def _with_repeat_results(store: State, row: Row) -> Row:
     return row | {"sides": sides}
 
 
-def has_nothing_at_stake(store: State, question: Row) -> bool:
-    """Return whether all the missing records that a question lists have been deleted since."""
-    work, results = Work(store), question["sides"][0].get("results", ())
-    return bool(results) and not any(_is_at_stake(work, each) for each in results)
+def has_nothing_at_stake(store: State, question: Row, links: str) -> bool:
+    """Return whether all the missing records that a question lists have been deleted since, or have their rows again.
+
+    `links` is the prefix of the flow's links.  It is empty for a one-way flow, whose links mark no missing row.
+    """
+    side = question["sides"][0]
+    return bool(side.get("results")) and not _still_at_stake(Work(store), question, side, links)
+
+
+def _still_at_stake(work: Work, question: Row, side: Row, links: str) -> list[Row]:
+    results = (each for each in side.get("results", ()) if _is_at_stake(work, each))
+    followed = question["sides"][0]
+    absent = {each["record"] for each in followed.get("results", ()) if followed["system"] in each["now"] and links}
+    return [each for each in results if each["record"] not in absent or _is_absent(work, each["record"], links)]
+
+
+def _is_absent(work: Work, name: str, links: str) -> bool:
+    """No answer touches a row that the log has shown since."""
+    entity, _, key = name.partition(":")
+    return work.link(work.record(entity, key), links).is_absent
 
 
 def _is_at_stake(work: Work, found: Row) -> bool:

@@ -114,11 +114,12 @@ class Questions:
             return "changed file"
         return "reload" if gap is not None and gap.is_reload else "repair"
 
-    def _add_result(self, key: str) -> None:
+    def _add_result(self, key: str, *, is_gone: bool) -> None:
         if len(self._results) >= flow_conflicts.RESULTS_MAX:
             self._unlisted_results += 1
             return
-        record, now = f"{self._flow.entity}:{key}", {self._flow.system: False, "hub": True}
+        record = f"{self._flow.entity}:{key}"
+        now = {self._flow.system: False, "hub": True} if is_gone else {"hub": True}
         kept = flow_conflicts.result(record, EXISTS, now if self._side.writer else {"hub": True}, True)
         joined = deleted = flow_conflicts.result(record, EXISTS, now, False)
         if key in self._new_keys:
@@ -184,9 +185,9 @@ class Questions:
         self._verdict, self._outside = verdict, self._outside + len(outside)
         self._cascades += reached
         self._uncounted += keys if doubt else []
-        for key in keys:
+        for number, key in enumerate(keys):
             self._vanished.add(key)
-            self._add_result(key)
+            self._add_result(key, is_gone=number < len(vanished))
         return ""
 
     def _judge(self, harm: Harm) -> Verdict:

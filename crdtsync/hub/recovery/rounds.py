@@ -58,9 +58,9 @@ class RecoveryRound(Round):
         return self.schedule.flow.name not in self.upheld and self._has_nothing_at_stake()
 
     def _has_nothing_at_stake(self) -> bool:
-        store, question = self.pipeline.state, self.schedule.report.question
+        store, question, route = self.pipeline.state, self.schedule.report.question, self.schedule.side.route
         row = store.rows.get(state.OPEN_CONFLICTS + question.conflict) if question else None
-        return row is not None and has_nothing_at_stake(store, row)
+        return row is not None and has_nothing_at_stake(store, row, route.link_prefix if route.two_way else "")
 
     def _may_be_reloaded(self) -> bool:
         """Return whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""

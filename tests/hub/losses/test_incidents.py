@@ -148,6 +148,29 @@ def test_a_sale_in_a_restored_database_counts_with_either_answer(site, side, tot
     assert (rows(erp)[0][2], rows(branch)[0][2], site.status()) == (total, total, [])
 
 
+@pytest.mark.parametrize(("side", "outcome", "left"), [("erp", "deleted", 1), ("hub", "kept", 2)])
+def test_a_missing_row_that_is_inserted_again_leaves_the_preview(site, side, outcome, left):
+    erp, branch = start_pair(site)
+    erp.lose_log()
+    execute(erp, "DELETE FROM items")
+    site.question()
+    execute(erp, "INSERT INTO items VALUES ('1', 'Alice', 10)")
+    site.wait(1)
+    assert results(site.question(), side) == [("items:2", "", outcome)]
+    site.answer(side)
+    site.until(lambda: len(rows(erp)) == len(rows(branch)) == left and not site.status())
+
+
+def test_the_question_lapses_once_all_missing_rows_are_inserted_again(site):
+    erp, branch = start_pair(site)
+    erp.lose_log()
+    execute(erp, "DELETE FROM items")
+    site.question()
+    execute(erp, "INSERT INTO items VALUES ('1', 'Alice', 10), ('2', 'Alice', 20)")
+    site.until(lambda: not site.conflicts() and not site.status())
+    assert len(rows(branch)) == 2
+
+
 def test_a_preview_that_is_wrongly_empty_causes_only_one_further_pass(site, monkeypatch):
     erp, _ = start_pair(site)
     erp.lose_log()
