@@ -104,7 +104,8 @@ FAMILIES = [
     *_private(
         "queues/in/ queues/out/ verified/ purges/ kept/ kept-returned/ put-back/ put-back-done/*/", "names", is_log=True
     ),
-    *_private("dead/ open/ conflicts/", "value"),
+    *_private("dead/ conflicts/", "value"),
+    *_shared("open/", "value", "owner", views.conflict),  # one about a record goes where that goes
     *_private(
         """openings/ joins-added/ returning/ duplicate-edits/ overlaps/ reused/ renames/office/requests/
         listed-edits/ inventory/former-places/ heads/ pieces/""",

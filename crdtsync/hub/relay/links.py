@@ -137,6 +137,9 @@ class Links:
     def is_member(self, entity: str, key: str) -> bool:
         return self._audiences.has(self._system, entity, key)
 
+    def has_all(self, entity: str) -> bool:
+        return self._audiences.has_all(self._system, entity)
+
     def may_rename(self, entity: str, key: str, to: str) -> bool:
         """Return whether both keys are open to the site, and the new one connects the row with no foreign rows."""
         if not (self.may_change(entity, key) and self.may_change(entity, to)):

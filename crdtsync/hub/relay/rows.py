@@ -13,13 +13,13 @@ import zstandard
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
-from crdtsync.hub.records.duplicates import FORWARDS
+from crdtsync.hub.records import duplicates
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
-from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of
+from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of, record_of_drawn_id
 from crdtsync.hub.relay.links import Links, link_in
 from crdtsync.hub.relay.notes import Notes
 from crdtsync.hub.relay.records import Records
@@ -55,7 +55,8 @@ class Owners:
     ) -> None:
         self._hub, self.routes, self._names = hub, routes, Names(config, routes)
         self._nodes = {name: site.system for name, site in registry.items()}
-        self.office = set(config.systems).difference(config.sites.names if config.sites else ())
+        self.sites = set(config.sites.names if config.sites else ())
+        self.office = set(config.systems) - self.sites
 
     def of(self, row: Row, family: Family, rest: str, packed: bytes | None) -> str:
         """Return the system of a site, `OFFICE`, or "" if that is not known."""
@@ -68,6 +69,8 @@ class Owners:
             system = self._names.system_of(family, rest)
         elif family.owner == "value" and packed is not None:
             value = state.unpack_row(packed)
+            if value.get("kind") == duplicates.KIND:  # it names the rows of any two systems, whichever flow it has
+                return OFFICE
             is_of_flow = family.prefix == "dead/" or not value["key"]
             system = self._names.system_of(family, value.get("system") or value.get("flow", "")) if is_of_flow else ""
         return OFFICE if system in self.office else system
@@ -82,7 +85,9 @@ class Owners:
         family, rest = family_of(row)
         if family is None:
             return set()
-        if family.readers == "all" or row.key.startswith(FORWARDS):  # a merged duplicate is in no subset any more
+        if name := record_of_drawn_id(row):
+            return holders(name)
+        if family.readers == "all" or row.key.startswith(duplicates.FORWARDS):  # a merged duplicate is in no subset
             return None
         if row.key.startswith((state.HEADS, state.PIECES)):  # it goes with the rows that refer to it
             return None if row.read(self._hub) is None else set()
@@ -229,13 +234,18 @@ class Exchange:
             return None
         if row.key.startswith((state.HEADS, state.PIECES)):
             return present
+        if name := record_of_drawn_id(row):  # a site draws an id before it has the record
+            return packed if packed == present or self._holds(*name) else None
         if name := record_in(family, packed):
             is_reader = self._holds(*name) and not self._links.is_outside(*name)
         elif (owner := self.owners.of(row, family, rest, packed)) == self._system:
             return self._notice(packed, present) if row.key.startswith(site_renames.NOTICES) else packed
         else:
             is_reader = family.readers == "all" or (family.readers == "office" and owner == OFFICE)
-        viewer = views.Viewer(self._hub, self._system, self.owners.office, self._holds, self._links.is_member, present)
+        owners, links = self.owners, self._links
+        viewer = views.Viewer(
+            self._hub, self._system, owners.office, owners.sites, self._holds, links.is_member, links.has_all, present
+        )
         return family.view(packed, viewer) if is_reader else None
 
     def _notice(self, packed: bytes, present: bytes | None) -> bytes:

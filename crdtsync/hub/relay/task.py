@@ -312,8 +312,7 @@ class _Relay:
         return self._audiences.sites_of(*name).union(self._agenda.followers.get(name, ()))
 
     def _readers(self, row: Row, among: Set[str]) -> list[str]:
-        record = families.record_of_drawn_id(row)
-        readers = self._holders(record) if record else self._owners.readers(row, self._holders)
+        readers = self._owners.readers(row, self._holders)
         return [system for system in sorted(among if readers is None else readers & among) if system in self._sites]
 
     def _note_rows(self, rows: Iterable[Row], among: Set[str]) -> None:

@@ -13,11 +13,12 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.duplicates import decode_forward
-from crdtsync.hub.records.merged import Merged, StandIn
+from crdtsync.hub.records.merged import NUMBER_OF_COPIES, Merged, StandIn
 from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.records.unmerged import as_taken
 from crdtsync.hub.recovery import held_rows, open_gaps
 from crdtsync.hub.spec import COPIES
+from crdtsync.hub.stages.merge import contested_deletions, oversold, starts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, fields_of
 from crdtsync.hub.store.links.link import Link
@@ -31,6 +32,8 @@ OF_TASK = (
     "state", "failures", "succeeded", "waiting_for", "read_until", "backlog", "gauges", "has_looked", "clock_ahead",
     "reviewed", "incomplete",
 )  # fmt: skip
+# The kinds of conflict that quote only their own record.  Others name a document, or show another row with its key.
+ABOUT_ONE_RECORD = ("manual", "review", "negative", "error", starts.KIND, oversold.KIND, NUMBER_OF_COPIES)
 ERROR = "See `crdtsync hub status` at the office."
 BEAT_SHARE = 0.5  # of the time for which the office's hub rests, after which a site gets a heartbeat without news
 
@@ -90,17 +93,19 @@ def link_to_deleted(link: Link) -> bytes:
 
 
 class Viewer(NamedTuple):
-    """The site that gets a row.  Its two functions take the entity and the key of a record."""
+    """The site that gets a row.  Its functions take an entity, and all but `has_all` the key of a record."""
 
     hub: State
     system: str
     office: Collection[str]  # the office's systems
+    sites: Collection[str]  # the systems of all invited sites
     holds: Callable[[str, str], bool]
     is_member: Callable[[str, str], bool]
+    has_all: Callable[[str], bool]
     present: bytes | None  # the row as the site has it
 
 
-View = Callable[[bytes, Viewer], bytes]
+View = Callable[[bytes, Viewer], bytes | None]  # None keeps the row from the site
 
 
 def whole(packed: bytes, _: Viewer) -> bytes:
@@ -140,6 +145,20 @@ def held_row(packed: bytes, _: Viewer) -> bytes:
     return codec.pack(row | {"sides": [side | {"results": []} for side in row["sides"]]})
 
 
+def conflict(packed: bytes, site: Viewer) -> bytes | None:
+    """Return a record's open conflict whole or not at all, since a site may answer what it sees.
+
+    What another site has in a divided table may be from the time when the row was that site's.
+    """
+    row = _unpacked(packed)
+    if row["kind"] not in ABOUT_ONE_RECORD or contested_deletions.PARTS in row:
+        return None
+    quoted = {side["system"] for side in row["sides"]}
+    quoted.update(name for side in row["sides"] for result in side.get("results", ()) for name in result["now"])
+    quotes_other_site = any(name in site.sites for name in quoted - {site.system})
+    return None if quotes_other_site and not site.has_all(row["entity"]) else packed
+
+
 def forward(packed: bytes, site: Viewer) -> bytes:
     """Return what has become of a duplicate, without the key of a kept record that is outside the subset."""
     row = decode_forward(packed)
@@ -152,8 +171,10 @@ def undo_request(packed: bytes, _: Viewer) -> bytes:
 
 
 def undo_outcome(packed: bytes, site: Viewer) -> bytes:
+    """Return what was skipped of the site's records.  An old value may be from the time when it did not hold them."""
     outcome = _decode_outcome(packed)
-    return codec.pack(replace(outcome, skipped=[each for each in outcome.skipped if site.holds(each.entity, each.key)]))
+    own = (each for each in outcome.skipped if site.holds(each.entity, each.key))
+    return codec.pack(replace(outcome, skipped=[replace(each, reason=each.reason.partition(". ")[0]) for each in own]))
 
 
 def heartbeat(packed: bytes, site: Viewer | None) -> bytes:

@@ -1,7 +1,8 @@
 """Shows the rows of another node's database as the hub's records have them, for pairing a site's existing rows.
 
 The records lack only the ids that this database has given to the rows of third systems.  The site asks for those, and
-the database's node answers once it has read all that a dump of that moment can contain.
+the database's node answers once it has read all that a dump of that moment can contain.  A site with a condition
+gets only the ids of the records that it holds.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.rules.ids.matching import UNNUMBERED
 from crdtsync.hub.rules.ids.pairs import ROWS_AT_ONCE, Pairs
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -35,6 +36,15 @@ REQUESTS = state.ROOT + "ids-wanted/"  # + system/the system that asks/entity
 
 def record_keys(store: State, prefix: str) -> Iterator[list[str]]:
     return chunks((name.removeprefix(prefix) for name in store.bucket.keys(prefix)), ROWS_AT_ONCE)
+
+
+def _keys_held_by(store: State, system: str, entity: str) -> set[str] | None:
+    """Return the keys of the records that the relay has given to a site, or None if the system may see all."""
+    named = {name: site for name, site in sites.load_all(store).items() if site.system == system}
+    if not any(site.where for site in named.values()) or sites.members_among(store, named):
+        return None
+    copies = (sites.copy_of(store, name) for name, site in named.items() if site.state == "joined")
+    return {key for copy in copies for keys in record_keys(copy, state.merged_prefix(entity)) for key in keys}
 
 
 class IdRequest(NamedTuple):
@@ -60,18 +70,24 @@ class IdRequest(NamedTuple):
         return bool(Facts(store, self.system).digest(self._fact))
 
     def answer(self, store: State, pairs: Pairs | None) -> None:
-        ids: dict[str, int] = {}
+        ids: dict[str, int | None] = {}
         for keys in record_keys(store, state.merged_prefix(self.entity)):
             found = pairs.ids(keys)[0] if pairs else {}
             ids |= {key: id for key, id in found.items() if as_id(key) != id}
+        if (held := _keys_held_by(store, self.asker, self.entity)) is not None:
+            taken = set(ids.values())
+            ids = {key: ids.get(key) for key in held if key in ids or as_id(key) in taken}
         Facts(store, self.system).put(self._fact, encode(ids))
 
-    def ids(self, store: State) -> dict[str, int]:
-        """Return the ids that differ from their keys.  A plan does without.  Raises MustWait."""
+    def ids(self, store: State) -> dict[str, int | None]:
+        """Return the ids that differ from their keys, and None for a key that is the id of another record.
+
+        A plan does without.  Raises MustWait.
+        """
         packed = Facts(store, self.system).get(self._fact)
         if packed is None and store.hub_node:
             raise MustWait(conditions.DESCRIPTION.about(self.system))
-        return dict(decode(packed, dict[str, int])) if packed else {}
+        return dict(decode(packed, dict[str, int | None])) if packed else {}
 
     def withdraw(self, store: State) -> None:
         if store.rows.get(self._key) is not None:

@@ -70,7 +70,7 @@ class Skipped(Struct, array_like=True):
     entity: str
     key: str
     field: str  # empty for the whole record
-    reason: str
+    reason: str  # an invited site gets its first sentence, which must quote no value
 
 
 class Request(Struct, array_like=True):
