@@ -8,7 +8,7 @@ and the sites that this concerns wait until it has.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, lru_cache
 from itertools import chain
 from typing import Any, Literal
@@ -21,8 +21,8 @@ from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
 from crdtsync.hub.relay.dangling import Dangling
 from crdtsync.hub.rules.privacy.joins import Row
-from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Node, Orphan, Reach, Sites
-from crdtsync.hub.rules.subsets.orphans import has_left
+from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Node, Reach, Sites
+from crdtsync.hub.rules.subsets.orphans import Orphans
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Unusable, origins, stored_tables
 from crdtsync.hub.spec import HubConfig
@@ -34,6 +34,14 @@ KEYS_AT_ONCE = 500
 VALUES_CACHED = 4096  # combinations of the conditions' columns, for each of which all conditions are evaluated
 
 Readiness = Literal["ready", "waiting", "unusable"]
+
+
+def applied_rules(store: State, system: str, entities: Iterable[str]) -> dict[str, TableRule]:
+    """Return the rules of a system's subset.  One that the relay has not served has stored them with its members."""
+    if (row := store.rows.get(RULES + system)) is not None:
+        return msgspec.convert(row, dict[str, TableRule])
+    members = Members(store, system)
+    return {entity: rule for entity in entities if (rule := members.rule(entity))}
 
 
 class _Group:
@@ -52,11 +60,11 @@ class _Group:
         if new:
             self.reading = self._read_all()
 
-    def _has_left(self, orphan: Orphan) -> bool:
-        if orphan.site not in self.rules:
+    def _has_left(self, system: str, name: Name) -> bool:
+        if system not in self.rules:
             return False
-        is_leaving = any(sites.leaving(self._buckets[orphan.site], orphan.entity, [orphan.key]))
-        return is_leaving or has_left(self._store, self._config, self.shape, orphan)
+        orphans = Orphans(self._store, self._config, Shape(self.rules[system], self.shape.joins), system)
+        return any(sites.leaving(self._buckets[system], name[0], [name[1]])) or orphans.has_left(name)
 
     def _read_all(self) -> Iterator[dict[Name, Sites]]:
         for entity in self.shape.joins:
@@ -173,11 +181,7 @@ class Audiences:
     # -- the rules
 
     def stored_rules(self, system: str) -> dict[str, TableRule]:
-        """A site that has been a member has stored them itself."""
-        if (row := self._store.rows.get(RULES + system)) is not None:
-            return msgspec.convert(row, dict[str, TableRule])
-        members = Members(self._store, system)
-        return {entity: rule for entity in self._entities[system] if (rule := members.rule(entity))}
+        return applied_rules(self._store, system, self._entities[system])
 
     def rules(self, system: str) -> dict[str, TableRule]:
         return self._group_of[system].rules[system] if system in self._group_of else {}

@@ -41,8 +41,8 @@ MOVE = "UPDATE customer SET branch_id = 2 WHERE code = 'c1'; UPDATE sale SET not
 ORPHANINGS = [
     f"{GIVE}; UPDATE sale SET customer = NULL",
     f"{MOVE}; UPDATE sale SET customer = NULL",
-    f"PRAGMA foreign_keys = OFF; {MOVE}; DELETE FROM customer WHERE code = 'c1'",
-    "PRAGMA foreign_keys = OFF; UPDATE sale SET customer = 'private'",
+    f"{GIVE}; UPDATE sale SET customer = NULL; DELETE FROM customer WHERE code = 'c2'",
+    f"PRAGMA foreign_keys = OFF; {GIVE}; DELETE FROM customer WHERE code = 'c2'",
 ]
 
 
@@ -62,18 +62,21 @@ def test_a_row_that_moves_and_loses_its_parent_at_once_leaves(company, monkeypat
     assert not leaks and company.erp.rows(SALES) == [("x",)]
 
 
-def test_a_row_that_only_loses_its_parent_stays_and_takes_later_edits(company):
+@pytest.mark.parametrize("deletion", [(), ("DELETE FROM customer",)])
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_row_that_loses_its_parent_within_the_subset_stays_and_takes_edits(company, deletion, is_away):
     company = company(1)
     company.sell(1, "x")
     company.has(0, SALES, [("x",)])
-    company.erp.run("UPDATE sale SET note = 'seen'")
-    company.has(1, "SELECT note FROM sale", [("seen",)])
-    company.erp.run("UPDATE sale SET customer = NULL")
-    company.has(1, "SELECT customer FROM sale", [(None,)])
+    company.cut_off(*[1] * is_away)
+    company.erp.run("UPDATE sale SET note = 'anonymous'", "UPDATE sale SET customer = NULL", *deletion)
+    clock.sleep(5)
     company.office.stop()
     company.erp.run("UPDATE sale SET note = 'paid'")
     company.start_office()
-    company.has(1, "SELECT note FROM sale", [("paid",)])
+    clock.sleep(5)
+    company.cluster.heal()
+    company.has(1, "SELECT customer, note FROM sale", [(None, "paid")])
 
 
 def test_a_row_without_a_parent_stays_at_the_branch_that_has_entered_it(company):
@@ -142,6 +145,23 @@ def test_the_deletion_of_a_merged_duplicate_waits_for_rows_that_only_the_branch_
     assert company.tills[1].rows("SELECT * FROM voucher") == [("m",)]
     assert any("yet to follow" in each["reason"] for each in views.dead_letters(company.store))
     assert owner == 1 or not leaks
+
+
+def test_equal_rows_of_two_branches_are_not_merged_without_an_answer(company, monkeypatch):
+    tables = (
+        "CREATE TABLE tag (id INTEGER PRIMARY KEY, name TEXT UNIQUE, owner TEXT REFERENCES customer)",
+        "CREATE TABLE sale_tag (sale TEXT REFERENCES sale, tag INTEGER REFERENCES tag, PRIMARY KEY (sale, tag))",
+    )
+    company, leaks = company(statements=tables), watch(monkeypatch, "branch1", "private", "secret-2")
+    for number, note in (1, ""), (2, "private"):
+        company.sell(number, f"x{number}", note)
+        tagging = f"INSERT INTO sale_tag SELECT 'x{number}', id FROM tag"
+        company.tills[number].run("BEGIN", "INSERT INTO tag (name) VALUES ('gift')", tagging, "COMMIT")
+        clock.sleep(5)
+    clock.sleep(20)
+    assert not leaks and company.tills[1].rows(SALES) == [("x1",)]
+    (question,) = views.conflicts_of_hub(company.store, status="open")
+    assert "leave one branch" in str(question["sides"])
 
 
 def test_a_gap_at_the_office_does_not_name_the_rows_that_wait_for_an_answer(company, monkeypatch):

@@ -47,10 +47,6 @@ FOLLOWERS = """
         UNION SELECT end FROM found CROSS JOIN following ON start = id)
     SELECT entity, key FROM found CROSS JOIN node USING (id)
 """
-ORPHAN = """
-    SELECT entity, key, EXISTS (SELECT 1 FROM reference WHERE child = id AND follows = 1)
-    FROM node WHERE id = ? AND NOT EXISTS (SELECT 1 FROM followed WHERE start = id)
-"""
 
 Sites = set[str]
 Name = tuple[str, str]  # the entity and the key of a record
@@ -77,19 +73,10 @@ class Reach(NamedTuple):
     barred: dict[Name, str]  # the last of those, each with the site that has made it refer to the address
 
 
-class Orphan(NamedTuple):
-    """A row without a parent, and the site that has entered it."""
-
-    site: str
-    entity: str
-    key: str
-    names_parent: bool  # it refers to a row that is gone
-
-
 class Graph:
     """Only one thread at a time may use it."""
 
-    def __init__(self, has_left: Callable[[Orphan], bool] = lambda _orphan: False) -> None:
+    def __init__(self, has_left: Callable[[str, Name], bool] = lambda _site, _name: False) -> None:
         """A row without a parent belongs to the site that has entered it, unless it `has_left` that site."""
         self._has_left = has_left
         self._db = sqlite3.connect("", check_same_thread=False)
@@ -199,8 +186,9 @@ class Graph:
 
     def _owners(self, id: int) -> Sites:
         matching, local = self._labels(id, MATCHES) - {EVERY_SITE}, self._labels(id, IS_LOCAL)
-        orphan = local and self._run(ORPHAN, (id,)).fetchone()
-        return matching | {site for site in local if not self._has_left(Orphan(site, *orphan))} if orphan else matching
+        query = "SELECT entity, key FROM node WHERE id = ? AND NOT EXISTS (SELECT 1 FROM followed WHERE start = ?)"
+        orphan = local and self._run(query, (id, id)).fetchone()
+        return matching | {site for site in local if not self._has_left(site, orphan)} if orphan else matching
 
     def _needers(self, id: int) -> Sites:
         return self._labels(id, IS_OWN) | self._labels(id, MATCHES)

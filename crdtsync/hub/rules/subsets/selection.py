@@ -10,7 +10,6 @@ has, except those that are marked as leaving; see `relay/records.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.records.members import Members, TableRule
@@ -18,7 +17,7 @@ from crdtsync.hub.records.stored import read_creator
 from crdtsync.hub.rules.privacy.joins import Row
 from crdtsync.hub.rules.subsets.graph import Graph, Node
 from crdtsync.hub.rules.subsets.moves import Move, Moves
-from crdtsync.hub.rules.subsets.orphans import has_left
+from crdtsync.hub.rules.subsets.orphans import Orphans
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, is_edited, matches
 from crdtsync.hub.rules.subsets.shape import Shape, Shaper, Tables
 from crdtsync.hub.spec import HubConfig
@@ -74,7 +73,8 @@ class Selection:
 
         Under the same condition, the members can only have changed through edits that the last graph has not followed.
         """
-        graph = Graph(partial(has_left, self._store, self._config, shape))
+        orphans = Orphans(self._store, self._config, shape, self._system)
+        graph = Graph(lambda _system, name: orphans.has_left(name))
         self.moves, self.shape, is_edit = Moves(self._system, graph), shape, bool(self._rules_under_condition())
         self._cursors = [Cursor.at_end(self._log, entity, self._store.clock.time()) for entity in shape.joins]
         for entity in shape.joins:

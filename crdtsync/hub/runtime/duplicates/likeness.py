@@ -15,6 +15,8 @@ from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.mapping.sameness import same, seconds_of
 from crdtsync.hub.operations.relations import Relations
+from crdtsync.hub.records.members import TableRule
+from crdtsync.hub.relay.audiences import applied_rules
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.time_stamps import is_stamp, is_stamp_column
@@ -34,13 +36,14 @@ class Likeness:
 
         Each site may have given its own document the next number or the same slot.  So a number never identifies a row
         here, and a row with children needs a name.  Two amounts can be equal by chance, and may have to add up.
+        Without a parent, equal rows can belong to different branches, and their merger would pass the children on.
         """
         references = self._entity.foreign_keys
         values = [key_text(one[name]) for name in fields if name not in references]
         names = [value for value in values if seconds_of(value) is None]
         compared = {name for name in {*one, *other} if not is_stamp(name, one.get(name) or other.get(name))}
         is_numbered = any(re.search(r"\d", name) for name in names)
-        if self._has_more_content:
+        if self._has_more_content or any(rule.followed and not rule.fields for rule in self.subset_rules):
             return False
         if counters := {name for name, field in self._entity.fields.items() if field.merge == "sum"}:
             # A table of tallies has nothing but counts, and the columns that say what is counted.
@@ -51,6 +54,14 @@ class Likeness:
         if is_numbered or (self._children and not names) or any(map(number_in, own)):
             return False
         return all(same(one.get(name), other.get(name)) for name in compared)
+
+    @cached_property
+    def subset_rules(self) -> list[TableRule]:
+        """How the systems' subsets divide the table.  Empty if they all get it whole."""
+        config, store = self._pipeline.config, self._pipeline.state
+        systems = {flow.system for flow in config.flows_about(self._name) if config.systems[flow.system].subset}
+        rules = (applied_rules(store, system, [self._name]).get(self._name) for system in systems)
+        return [rule for rule in rules if rule and rule.is_divided]
 
     @cached_property
     def _has_more_content(self) -> bool:

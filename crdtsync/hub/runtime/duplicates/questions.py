@@ -44,6 +44,7 @@ log = logging.getLogger("crdtsync.hub")
 SINGLE_QUESTIONS_MAX = 50  # that are open at once for a unique key.  Further pairs wait for their turn
 KEYS_MAX = 1000  # that a question lists for the status
 MERGER = "The older row stays, and the rows that refer to the newer one follow."
+BETWEEN_BRANCHES = " If the two belong to different branches, those rows leave one branch, and the other gets them."
 DELETION = "Its foreign keys act on the rows that refer to it. The hub saves what it deletes for `hub undo`."
 TABLE_ANSWERS = {
     SAME: "Make one row of each such pair, now and from now on.",
@@ -144,7 +145,8 @@ class Questions:
         return f"{one}, {other}, and a database cannot have both."
 
     def _row(self, work: Work, pairs: Sequence[Pair], cause: str, answers: dict[str, str]) -> Row:
-        answers = answers | {SAME: f"{answers[SAME]} {MERGER} {self._about_values(pairs[0])}"}
+        merger = MERGER + BETWEEN_BRANCHES * bool(self._likeness.subset_rules)
+        answers = answers | {SAME: f"{answers[SAME]} {merger} {self._about_values(pairs[0])}"}
         row = flow_conflicts.new_row(self._store, self._pairs.flows[0], KIND, cause, answers)
         effects = {flow.system: Effect(flow.system, flow.resource, "delete") for flow in self._pairs.flows}
         for pair in pairs:
