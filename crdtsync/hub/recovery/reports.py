@@ -29,8 +29,11 @@ def state_of(store: State, flow: str, entity: str) -> tuple[str, str] | None:
     if not store.rows.get(held_rows.UNDECIDED + entity):
         return None
     id = store.rows.get(held_rows.QUESTION, "")
-    if entity in store.rows.get(state.OPEN_CONFLICTS + id, {}).get("held", ()):
+    question = store.rows.get(state.OPEN_CONFLICTS + id, {})
+    if entity in question.get("held", ()):
         return "decision", f"See: crdtsync hub conflicts show {id}"
+    if id and not (question or store.rows.get(held_rows.ANSWERING)):  # an invited site does not get the question
+        return STATE, f"{UNDECIDED} A question is open at the office."
     return STATE, UNDECIDED
 
 

@@ -16,7 +16,7 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.records import duplicates
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
-from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.records.merged import HELD, is_parking_key
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of, record_of_drawn_id
@@ -37,6 +37,8 @@ OWNERS = sites.ROOT + "owners/"  # + digest of a row's name: the system of the s
 OFFICE = "(office)"  # stands for any system or node of the office
 MERGE_QUEUE = f"{state.QUEUES}{queues.MERGE}/"
 BY_NODE = ("nodes/", "purges/", "invited/sites/", "inventory/removed-sites/")  # a node's name follows these
+# These kinds of question name one flow, but an answer changes the rows of other systems too.
+OF_SEVERAL_SYSTEMS = (duplicates.KIND, HELD)
 UNREADABLE = (msgspec.DecodeError, zstandard.ZstdError, ValueError, TypeError, LookupError, AttributeError)
 REFUSAL = "The office has refused a request of {site}, which concerns more than its own rows. Make it at the office."
 RENAME_REFUSAL = (
@@ -69,7 +71,7 @@ class Owners:
             system = self._names.system_of(family, rest)
         elif family.owner == "value" and packed is not None:
             value = state.unpack_row(packed)
-            if value.get("kind") == duplicates.KIND:  # it names the rows of any two systems, whichever flow it has
+            if value.get("kind") in OF_SEVERAL_SYSTEMS:
                 return OFFICE
             is_of_flow = family.prefix == "dead/" or not value["key"]
             system = self._names.system_of(family, value.get("system") or value.get("flow", "")) if is_of_flow else ""

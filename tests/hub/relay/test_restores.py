@@ -9,6 +9,7 @@ from crdtsync.hub.operations import actions, views
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.relay.test_own_rows import CUSTOMERS, SALES, all_rows, move
+from tests.hub.whole_databases.databases import status_of
 
 pytestmark = pytest.mark.long
 
@@ -46,6 +47,12 @@ def answer(company, side):
 
 def await_health(company):
     until(lambda: not (company.warnings() or views.questions(company.store)), 30, every=1, what=company.warnings)
+
+
+def test_only_the_office_can_answer_since_that_changes_the_rows_of_others(restored):
+    assert not views.questions(restored.hubs[1].pipeline.state)
+    found = status_of(restored.hubs[1])
+    assert found["state"] != "healthy" and "at the office" in " ".join(found["problems"] + found["warnings"])
 
 
 def test_the_answer_removes_the_row_and_the_branch_never_sees_its_present_values(restored):
