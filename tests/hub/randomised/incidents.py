@@ -18,6 +18,7 @@ from crdtsync.hub.safety.verification.passes import COMMIT_SLACK
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.clock import clock
 from tests.hub.randomised import commands, rows
+from tests.hub.randomised.dialects import literal, quoted
 from tests.hub.randomised.held import HeldRows
 from tests.hub.randomised.journal import shortened
 from tests.hub.randomised.setups import MARIADB
@@ -121,8 +122,7 @@ class Incidents:
     def _delete_forgotten_rows(self, notices):
         """Follow the advice about a one-way copy's rows that a restored hub has forgotten, and their source deleted.
 
-        A row whose key the source has changed is one of them.
-        Such a row is deleted together with the others of its tag, which verification writes again.
+        A row whose key the source has changed is one of them.  The row under its present key stays.
         """
         trial = self._trial
         truth, order = rows.read(trial.oracle, trial.schema), [*trial.subsets.tables, *trial.schema]
@@ -134,12 +134,21 @@ class Incidents:
                     surplus = trial.subsets.delete_surplus(site, name)
                 except sqlite3.IntegrityError:  # the notice about their children is yet to come
                     continue
-            elif surplus := rows.surplus_tags(trial.schema[name], truth, rows.read(site, trial.schema)):
-                site.run(Delete(trial.schema[name], surplus).sql(site))
+            else:
+                surplus = self._delete_surplus(site, trial.schema[name], truth)
             trial.journal.note(site.name, f"-- {notice['reason']} The operator deletes {surplus}.")
             assert trial.hub.command("conflicts", "resolve", notice["id"], "--side=hub", "--reason", "test").code == 0
         clock.sleep(COMMIT_SLACK + 1)  # or verification takes a missing row for a delivery that is under way
         trial.hub.command("verify")
+
+    def _delete_surplus(self, site, table, truth):
+        """Return the keys of the deleted rows.  Without a key, all rows of a tag go, and verification writes them."""
+        columns, surplus = table.key or ("tag",), rows.surplus_rows(table, truth, rows.read(site, self._trial.schema))
+        keys = sorted({f"({', '.join(literal(row[name], site.kind) for name in columns)})" for row in surplus})
+        if keys:
+            condition = " OR ".join(f"({', '.join(map(quoted, columns))}) = {key}" for key in keys)
+            site.run(f"DELETE FROM {quoted(table.name)} WHERE {condition}")
+        return keys
 
     def _close_warnings_of_doubles(self, warnings):
         """The hub cannot tell new rows from doubled ones.  Delete none, so that a doubled row still fails the trial."""

@@ -37,8 +37,8 @@ def values_of(tables, table, tag, column):
     return [None if each is None else read(each) for each in shown]
 
 
-def surplus_tags(table, expected, found):
-    """Return the tags of the found rows that are not expected at all, or only under another key.
+def surplus_rows(table, expected, found):
+    """Return the found rows that are not expected at all, or only under another key.
 
     In a table without a key, all of a row's values are its key.
     """
@@ -46,12 +46,14 @@ def surplus_tags(table, expected, found):
 
     def identities(tables):
         readers = [(each.name, _reader(each, tables, is_exact=False)) for each in columns]
-        return Counter(
+        return [
             (row["tag"], *(None if row[name] is None else read(row[name]) for name, read in readers))
             for row in tables[table.name]
-        )
+        ]
 
-    return sorted({tag for tag, *_ in identities(found) - identities(expected)})
+    present = identities(found)
+    surplus = Counter(present) - Counter(identities(expected))
+    return [row for row, identity in zip(found[table.name], present, strict=True) if identity in surplus]
 
 
 def _table_differences(table, columns, expected, found, reader, is_exact):

@@ -104,8 +104,11 @@ def test_a_row_under_a_former_key_is_surplus_but_one_with_an_old_value_is_not():
         return {"tree": [dict(zip(("tag", "size", "parent"), row, strict=True)) for row in some]}
 
     expected = tables(("moved", 1, None), ("edited", 2, None), ("missing", 3, None))
-    found = tables(("moved", 4, None), ("edited", "2", 7), ("deleted", 5, None))
-    assert rows.surplus_tags(table, expected, found) == ["deleted", "moved"]
+    found = tables(("moved", 4, None), ("moved", 1, None), ("edited", "2", 7), ("deleted", 5, None))
+    assert [(row["tag"], row["size"]) for row in rows.surplus_rows(table, expected, found)] == [
+        ("moved", 4),
+        ("deleted", 5),
+    ]
 
 
 def test_the_operator_deletes_once_what_an_answer_has_kept_beside_lost_rows(monkeypatch):

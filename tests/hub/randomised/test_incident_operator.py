@@ -154,3 +154,25 @@ def test_the_operator_reads_previews_that_have_the_last_sales(trial):
     clock.stall()
     trial.agree()
     assert not trial.hub.conflicts()
+
+
+def test_the_operator_deletes_a_row_under_its_forgotten_key_and_leaves_the_one_that_has_the_children(tmp_path):
+    one_way = {"is_two_way": False, "starts_two_way": False}
+    setup = Setup((SQLITE, SQLITE), is_virtual=True, has_nodes=True, has_incidents=True, **one_way)
+    with trial_of(Plan(1, setup, ()), tmp_path, None, 15) as trial:
+        trial._prepare(Dice(1))
+        tag, code = Column("tag", TAG, is_nullable=False), Column("code", TAG, is_nullable=False)
+        reference = Reference(("code",), "shelves", on_delete="NO ACTION", on_update="CASCADE")
+        for name, key, references in ("shelves", "code", []), ("books", "tag", [reference]):
+            table = trial.schema[name] = Table(name, {"tag": tag, "code": code}, (key,), references=references)
+            trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
+            for site in (trial.source, trial.oracle):
+                site.run(f"INSERT INTO {name} VALUES ('first', 'a')")
+        for new_code, incident in ("b", trial.hub.back_up), ("c", trial.hub.restore):
+            trial.agree()
+            incident()
+            for site in (trial.source, trial.oracle):
+                site.run(f"UPDATE shelves SET code = '{new_code}'")
+        trial.incidents.begin()
+        trial.agree()
+        assert "that no source has, such as b." in trial.hub.logs[0].read_text()
