@@ -10,6 +10,12 @@ from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.safety.verification.target_pass import TargetPass
 from crdtsync.hub.stages.outbound.one_way import doubt_sent_rows
 
+LISTING = "`crdtsync hub reconcile FILE {flow} --limit 0` lists the rows that are not the hub's."
+LISTING_FOR_A_SITE = (  # `reconcile` needs the database, and an invited site cannot run it
+    "To find them all, compare the table with the office's. `crdtsync hub verify {flow}` at the office counts the rows "
+    "that are not the hub's as foreign."
+)
+
 
 class TargetRecovery(TargetPass):
     """Compares a copy that may have lost writes, or may have rows of which the hub knows nothing."""
@@ -49,8 +55,9 @@ class TargetRecovery(TargetPass):
     def _ask_about(self, keys: list[str], finding: str) -> None:
         store = self._job.pipeline.state
         if not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
+            listing = (LISTING_FOR_A_SITE if store.is_sites_copy else LISTING).format(flow=self._flow.name)
             reason = (
                 f"{finding} that no source has, such as {', '.join(keys[:5])}. Delete them there, unless they are its "
-                "own. `crdtsync hub reconcile` lists the rows that are not the hub's."
+                f"own. {listing}"
             )
             flow_conflicts.open_conflict(store, self._flow, "gap", reason, keep="Leave the remaining rows alone.")

@@ -159,7 +159,9 @@ def test_a_restored_hub_names_the_rows_of_a_target_whose_records_it_has_forgotte
     execute(erp, "DELETE FROM items WHERE id = '2'")
     site.cluster.restore("a", backup)
     site.start(flows)
-    assert "that no source has, such as 2. Delete them" in site.question()["reason"]
+    question = site.question()
+    assert "that no source has, such as 2. Delete them" in question["reason"]
+    assert f"`crdtsync hub reconcile FILE {question['flow']} --limit 0`" in question["reason"]
 
 
 @pytest.mark.parametrize(("side", "expected"), [("erp", [LAMP, ("2", "Rug", 7)]), ("branch", [LAMP])])

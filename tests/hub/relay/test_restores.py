@@ -126,6 +126,8 @@ def test_a_one_way_branch_is_told_of_a_row_that_its_backup_has_brought_back(comp
     until(lambda: views.questions(company.store), 60, every=1)
     (question,) = views.questions(company.store)
     assert "had left its subset" in question["reason"] and "such as c1." in question["reason"]
+    assert f"`crdtsync hub verify {question['flow']}` at the office" in question["reason"]
+    assert "reconcile" not in question["reason"]
     company.tills[1].run("DELETE FROM customer")
     answer(company, "hub")
     await_health(company)
