@@ -18,7 +18,7 @@ from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links import assumptions, gaps
-from crdtsync.hub.store.links.edit import Snapshot
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, Snapshot, Time
 from crdtsync.hub.store.links.link import Finding, Link
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle.conditions import GAP, Reason
@@ -109,11 +109,24 @@ def end_finding(record: Record, route: Route, link: Link) -> None:
     if link.found is not None and not is_undecided(record.merged, route.flow.link, link):
         gaps.end_finding(link, record.merged.deleted_at)
         shown = link.known.keys() - link.pending.keys()
-        for name, decision in record.merged.decisions.items() if link.exists else ():
-            value, time = decision.edit.value, decision.edit.time
+        for name, value, time in _values_meant_for(route, record.merged) if link.exists else ():
             if link.last_seen(name) < time and name in shown and link.has(name, value):
                 assumptions.assume_form(link, name, value, link.present(name), time)  # so its next edit follows that
         record.dirty[route.link_prefix] = route.rules
+
+
+def _values_meant_for(route: Route, merged: Merged) -> Iterator[tuple[str, Any, Time]]:
+    """Yield with field and time the values that a compared row may have, although its link shows no delivery of them.
+
+    Those are the decided ones and, in a two-way database, the other systems' edits.  Amounts add up in any order.
+    """
+    for name, decision in merged.decisions.items():
+        yield name, decision.edit.value, decision.edit.time
+    values = merged.values | {EXISTS: merged.exists}
+    for name, winner in merged.winners.items() if route.two_way and route.exact else ():
+        is_amount = route.rules.policies.get(name) in (*ACCUMULATING, "ledger")
+        if name in values and winner.system != route.flow.system and not is_amount:
+            yield name, values[name], winner.time
 
 
 def replaces_lost_row(record: Record, link: Link, row: Snapshot) -> bool:
