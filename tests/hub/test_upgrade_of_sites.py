@@ -80,10 +80,16 @@ class Site:
         files = (file for file in (self.folder / self.name).rglob("*") if file.is_file())
         return [file.name for file in files if text.encode() in file.read_bytes()]
 
-    def state_format(self):
+    def in_state(self, read):
         address = f"unix:{self.folder / self.name}/admin.sock"
         with observing_old_nodes(), crdtsync.connect(address, timeout=PATIENCE) as client:
-            return state.State(client).rows.get(state.FORMAT_KEY)
+            return read(state.State(client))
+
+    def state_format(self):
+        return self.in_state(lambda store: store.rows.get(state.FORMAT_KEY))
+
+    def rows_about_sales(self):
+        return self.in_state(lambda store: len(list(store.bucket.keys(f"{state.ENTITIES}sale/"))))
 
 
 @pytest.mark.parametrize("first", ["office", "branch"])
@@ -99,6 +105,16 @@ def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp
         for site in office, branch:
             sales.append(len(sales) + 1)
             site.sell(sales[-1])
+
+    def stop_branch_with_unsent_sale():
+        """Its hub has read the sale from the database, so only the old node can pass it on."""
+        office.kill()
+        before = branch.rows_about_sales()
+        sell_at_both()
+        until(lambda: branch.rows_about_sales() > before, PATIENCE)
+        branch.kill()
+        office.start(NEW)
+        until(lambda: office.command(NEW, "status", "--node", "office").returncode == 0, PATIENCE)
 
     def agree():
         until(lambda: office.has(sales) and branch.has(sales), PATIENCE)
@@ -121,6 +137,8 @@ def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp
 
     for site in (office, branch) if first == "office" else (branch, office):
         sell_at_both()
+        if (first, site) == ("office", branch):
+            stop_branch_with_unsent_sale()
         site.kill()
         sell_at_both()
         site.start(NEW)
@@ -131,7 +149,7 @@ def test_every_sale_counts_once_while_the_sites_are_upgraded(version, first, tmp
     if first == "branch":  # which has stayed a member, since the office could not serve it yet
         status = partial(office.command, NEW, "hub", "status", "--node", "office")
         until(lambda: "has the rows of all sites in its files" in status().stdout, PATIENCE)
-        branch.kill()
+        stop_branch_with_unsent_sale()
         sell_at_both()
         branch.start(NEW)
         agree()
