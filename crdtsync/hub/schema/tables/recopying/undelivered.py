@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from crdtsync.hub.config.branches import branch_systems
+from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE
 from crdtsync.hub.connectors.sql.refusals import Refused, Results, narrow_down
@@ -46,6 +47,8 @@ class Undelivered:
         self._route, self._model_route = routes[likeness.flow.name], routes[likeness.model_flow.name]
         self._counters = {name for name, field in likeness.flow.fields.items() if field.merge == "sum"}
         self._has_rivals = sum(each.inbound for each in copies.pipeline.config.flows_about(likeness.flow.entity)) > 2
+        naming = naming_of(likeness.model_flow, copies.pipeline.config.namings)
+        self._converted = set(naming.altered if naming else ())
         self._doubtful: set[str] = set()
 
     def revert(self) -> int:
@@ -107,7 +110,7 @@ class Undelivered:
         # A deletion that came after the migration has found no row without a key, so only its echo counts, or a
         # verification that has missed the row.
         existed = model.exists or (flow.is_keyless and bool(model.known.get(EXISTS)) and not model.is_absent)
-        names = (name for name in merged.values if not model.has(name, merged.values[name]))
+        names = (name for name in merged.values if not self._is_delivered(name, merged, model))
         authors = {name: merged.winners[name].system for name in names if name in merged.winners}
         edited = {name for name, system in authors.items() if system == flow.system}
         lacking = {
@@ -139,6 +142,17 @@ class Undelivered:
         values = {name: model.present(name) for name in (*model.known, *model.pending) if name != EXISTS} | starts
         changed = {name: values.get(name) for name in edited}
         return Write(key, mapper.key_data(key), self._shaped(values), self._shaped(changed))
+
+    def _is_delivered(self, name: str, merged: Merged, model: Link) -> bool:
+        """Return whether the source has got the record's value of a field.
+
+        When the source converts a column, its links get the new form, but a branch's edits keep the old one until the
+        branch follows.  The time of the hub's last write then tells which edit the source has.
+        """
+        if model.has(name, merged.values[name]):
+            return True
+        written = model.written.get(name) if name in self._converted else None
+        return written is not None and written.time == merged.time_of(name) and model.has(name, written.value)
 
     def _shaped(self, values: dict[str, Any]) -> dict[str, Any]:
         return self._route.mapper.shape(self._route.mapper.select(values))
