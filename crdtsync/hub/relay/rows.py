@@ -10,13 +10,14 @@ from typing import Any
 
 import msgspec
 import zstandard
+from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records import duplicates
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
-from crdtsync.hub.records.merged import HELD, is_parking_key
+from crdtsync.hub.records.merged import HELD, is_parking_key, parking_key
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of, record_of_drawn_id
@@ -28,6 +29,7 @@ from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.store import sites, state
+from crdtsync.hub.store.links.edit import NEVER
 from crdtsync.hub.store.logs import queues, site_renames, undo_log
 from crdtsync.hub.store.logs.site_renames import Notice
 from crdtsync.hub.store.sites import Site
@@ -251,36 +253,73 @@ class Exchange:
         return family.view(packed, viewer) if is_reader else None
 
     def _notice(self, packed: bytes, present: bytes | None) -> bytes:
-        """A site has to take every notice.  One about a record that it has never had says nothing."""
+        """A site has to take every notice, but is told only of the keys that it knows."""
         notice = _decode_notice(packed)
         entity = notice.link.removeprefix(state.ENTITIES).partition("/")[0]
-        link, copy = (Row(False, prefix + notice.key) for prefix in (notice.link, state.merged_prefix(entity)))
-        is_answer = notice.answers and notice.source == notice.link
-        if present is None and not is_answer:
-            self._move_kept_link(entity, notice)
-        is_known = bool(notice.inherited or is_answer or link.read(self._hub) or copy.read(self._copy.store))
-        # An earlier notice may move its link to that key.
-        is_known = is_known or (entity, notice.key) in self._records.needed or notice.key in self._parked
+        if present is None:
+            given = self._choose_form(entity, notice)
+        else:
+            forms = {packed: notice, codec.pack(partial := _without_old_key(notice)): partial}
+            given = forms.get(present, _without_keys(notice))
+        self._records.needed.update((entity, key) for key in given.versions)
         self._parked.discard(notice.key)
-        if present not in (None, packed) or not (present or is_known):
-            return codec.pack(Notice("", "", number=notice.number, previous=notice.previous))
-        self._records.needed.update((entity, key) for key in notice.versions)
-        self._parked.update(filter(is_parking_key, [notice.to]))
-        return packed
+        self._parked.update(filter(is_parking_key, [given.to]))
+        return packed if given == notice else codec.pack(given)
 
-    def _move_kept_link(self, entity: str, notice: Notice) -> None:
-        """Move the link to a record that the site has released, so that the site does not learn the new key."""
+    def _choose_form(self, entity: str, notice: Notice) -> Notice:
+        """A change of key moves the link under the old key, and ends the one to the new key's former record."""
+        if notice.answers and notice.source == notice.link:
+            return notice
+        if self._move_kept_link(entity, notice):
+            return notice if notice.inherited else _without_keys(notice)
+        if notice.inherited or self._knows(entity, notice.key) or Row(False, notice.link + notice.key).read(self._hub):
+            return notice
+        if self._knows(entity, notice.to):
+            return _without_old_key(notice)
+        former = Row(False, notice.link + notice.to)
+        if notice.free_since != NEVER and former.read(self._hub) and not former.read(self._copy.store):
+            write(self._hub, {former: None})  # the site has released that record, so only the office has the link
+        return _without_keys(notice)
+
+    def _knows(self, entity: str, key: str) -> bool:
+        """Return whether the site has a record under the key, or an earlier notice may move its link there."""
+        has_copy = Row(False, state.merged_prefix(entity) + key).read(self._copy.store) is not None
+        return has_copy or (entity, key) in self._records.needed or key in self._parked
+
+    def _move_kept_link(self, entity: str, notice: Notice) -> bool:
+        """Move the link to a record that the site has released, so that the site does not learn the new key.
+
+        Returns whether there was such a link.
+        """
         old, new = Row(False, notice.link + notice.key), Row(False, notice.link + notice.to)
         if not notice.to or (kept := old.read(self._hub)) is None or new.read(self._hub):
-            return
-        keys, prefixes = (notice.key, notice.to), (notice.link, state.merged_prefix(entity))
-        if any((entity, key) in self._records.needed for key in keys):
-            return
-        if any(Row(False, prefix + key).read(self._copy.store) for prefix in prefixes for key in keys):
-            return
+            return False
+        if any(self._knows(entity, key) for key in (notice.key, notice.to)):
+            return False
+        if old.read(self._copy.store) or new.read(self._copy.store):
+            return False
         route = next((each for each in self.owners.routes.values() if each.link_prefix == notice.link), None)
-        if route is not None and not (link := link_in(kept)).may_exist:
-            write(self._hub, {old: None, new: resealed(route.mapper.fields, link, notice.to).pack({})})
+        if route is None or (link := link_in(kept)).may_exist:
+            return False
+        write(self._hub, {old: None, new: resealed(route.mapper.fields, link, notice.to).pack({})})
+        return True
+
+
+def _without_keys(notice: Notice) -> Notice:
+    return Notice("", "", number=notice.number, previous=notice.previous)
+
+
+def _without_old_key(notice: Notice) -> Notice:
+    """Return a notice by which the record comes from a parking key, where the site has no link."""
+    return replace(
+        _without_keys(notice),
+        key=parking_key(notice.to, notice.number),
+        to=notice.to,
+        time=notice.time,
+        free_since=notice.free_since,
+        link=notice.link,
+        versions={key: version for key, version in notice.versions.items() if key == notice.to},
+    )
 
 
 def _start_of_join(packed: bytes | None) -> float | None:
