@@ -25,6 +25,7 @@ between the hub's buckets and each site's, and the store replicates a site's buc
 | `families`  | lists the other rows that cross, and whose each of them is                    |
 | `rows`      | exchanges those rows                                                          |
 | `notes`     | checks a site's writes of those that all nodes share                          |
+| `notices`   | tells a site of changed keys, as far as it knows them                         |
 | `views`     | leaves out of a record or such a row what the site may not see                |
 | `refusals`  | stores what the office has refused, for the status                            |
 | `releases`  | runs at a site, and tells the office which leaving records it no longer needs |

@@ -10,28 +10,25 @@ from typing import Any
 
 import msgspec
 import zstandard
-from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records import duplicates
 from crdtsync.hub.records.joining import AMOUNTS, JOINS
 from crdtsync.hub.records.key_requests import decode_request
-from crdtsync.hub.records.merged import HELD, is_parking_key, parking_key
+from crdtsync.hub.records.merged import HELD
 from crdtsync.hub.relay import views
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.families import OVERRIDABLE, Family, Names, family_of, record_of_drawn_id
-from crdtsync.hub.relay.links import Links, link_in
+from crdtsync.hub.relay.links import Links
 from crdtsync.hub.relay.notes import Notes
+from crdtsync.hub.relay.notices import Notices
 from crdtsync.hub.relay.records import Records
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.merge.renaming import resealed
 from crdtsync.hub.store import sites, state
-from crdtsync.hub.store.links.edit import NEVER
 from crdtsync.hub.store.logs import queues, site_renames, undo_log
-from crdtsync.hub.store.logs.site_renames import Notice
 from crdtsync.hub.store.sites import Site
 from crdtsync.hub.store.state import State
 
@@ -47,8 +44,6 @@ RENAME_REFUSAL = (
     "The office has refused to give {entity}:{key} the key {to}, as {site} has done, since one of these keys belongs "
     "to a row outside its subset. Give the row at {site} its old key back."
 )
-
-_decode_notice = codec.decoder(Notice)
 
 
 class Owners:
@@ -126,7 +121,7 @@ class Exchange:
         self._hub, self._system, self._copy = hub, system, copy
         self._links, self._records, self._refusals = links, records, refusals
         self._notes = Notes(hub, system, self._holds)
-        self._parked: set[str] = set()  # the keys under which the site's notices park a link, until one moves it on
+        self._notices = Notices(hub, copy, records.needed, lambda: self.owners.routes)
         self.owners: Owners
 
     # -- from the site
@@ -243,7 +238,7 @@ class Exchange:
         if name := record_in(family, packed):
             is_reader = self._holds(*name) and not self._links.is_outside(*name)
         elif (owner := self.owners.of(row, family, rest, packed)) == self._system:
-            return self._notice(packed, present) if row.key.startswith(site_renames.NOTICES) else packed
+            return self._notices.view(packed, present) if row.key.startswith(site_renames.NOTICES) else packed
         else:
             is_reader = family.readers == "all" or (family.readers == "office" and owner == OFFICE)
         owners, links = self.owners, self._links
@@ -251,75 +246,6 @@ class Exchange:
             self._hub, self._system, owners.office, owners.sites, self._holds, links.is_member, links.has_all, present
         )
         return family.view(packed, viewer) if is_reader else None
-
-    def _notice(self, packed: bytes, present: bytes | None) -> bytes:
-        """A site has to take every notice, but is told only of the keys that it knows."""
-        notice = _decode_notice(packed)
-        entity = notice.link.removeprefix(state.ENTITIES).partition("/")[0]
-        if present is None:
-            given = self._choose_form(entity, notice)
-        else:
-            forms = {packed: notice, codec.pack(partial := _without_old_key(notice)): partial}
-            given = forms.get(present, _without_keys(notice))
-        self._records.needed.update((entity, key) for key in given.versions)
-        self._parked.discard(notice.key)
-        self._parked.update(filter(is_parking_key, [given.to]))
-        return packed if given == notice else codec.pack(given)
-
-    def _choose_form(self, entity: str, notice: Notice) -> Notice:
-        """A change of key moves the link under the old key, and ends the one to the new key's former record."""
-        if notice.answers and notice.source == notice.link:
-            return notice
-        if self._move_kept_link(entity, notice):
-            return notice if notice.inherited else _without_keys(notice)
-        if notice.inherited or self._knows(entity, notice.key) or Row(False, notice.link + notice.key).read(self._hub):
-            return notice
-        if self._knows(entity, notice.to):
-            return _without_old_key(notice)
-        former = Row(False, notice.link + notice.to)
-        if notice.free_since != NEVER and former.read(self._hub) and not former.read(self._copy.store):
-            write(self._hub, {former: None})  # the site has released that record, so only the office has the link
-        return _without_keys(notice)
-
-    def _knows(self, entity: str, key: str) -> bool:
-        """Return whether the site has a record under the key, or an earlier notice may move its link there."""
-        has_copy = Row(False, state.merged_prefix(entity) + key).read(self._copy.store) is not None
-        return has_copy or (entity, key) in self._records.needed or key in self._parked
-
-    def _move_kept_link(self, entity: str, notice: Notice) -> bool:
-        """Move the link to a record that the site has released, so that the site does not learn the new key.
-
-        Returns whether there was such a link.
-        """
-        old, new = Row(False, notice.link + notice.key), Row(False, notice.link + notice.to)
-        if not notice.to or (kept := old.read(self._hub)) is None or new.read(self._hub):
-            return False
-        if any(self._knows(entity, key) for key in (notice.key, notice.to)):
-            return False
-        if old.read(self._copy.store) or new.read(self._copy.store):
-            return False
-        route = next((each for each in self.owners.routes.values() if each.link_prefix == notice.link), None)
-        if route is None or (link := link_in(kept)).may_exist:
-            return False
-        write(self._hub, {old: None, new: resealed(route.mapper.fields, link, notice.to).pack({})})
-        return True
-
-
-def _without_keys(notice: Notice) -> Notice:
-    return Notice("", "", number=notice.number, previous=notice.previous)
-
-
-def _without_old_key(notice: Notice) -> Notice:
-    """Return a notice by which the record comes from a parking key, where the site has no link."""
-    return replace(
-        _without_keys(notice),
-        key=parking_key(notice.to, notice.number),
-        to=notice.to,
-        time=notice.time,
-        free_since=notice.free_since,
-        link=notice.link,
-        versions={key: version for key, version in notice.versions.items() if key == notice.to},
-    )
 
 
 def _start_of_join(packed: bytes | None) -> float | None:
