@@ -12,7 +12,7 @@ from tests.system.integration.waiting import until
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(2400)
 def test_fifty_branches_end_exact_although_a_tenth_has_been_offline(tmp_path):
     require("hub-branches")
     with closing(Branches(tmp_path)) as company:

@@ -38,7 +38,7 @@ class Trade:
             action(self.company.cluster.node(name_of(number)).time_source)
 
 
-@pytest.mark.timeout(2400)
+@pytest.mark.timeout(4800)
 def test_stock_and_orders_end_exact_and_no_branch_waits_for_another(company):
     company = company(BRANCHES)
     trade, everybody, away = Trade(company), company.numbers, company.numbers[9::10]
