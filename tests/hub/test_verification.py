@@ -78,7 +78,6 @@ def impatient(monkeypatch):
     monkeypatch.setattr(passes, "COMMIT_SLACK", 0.05)
     monkeypatch.setattr(verifier, "EPOCH_SECONDS", 0.05)
     monkeypatch.setattr(rounds, "QUIET_SECONDS", 0.3)
-    monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 0)
 
 
 @pytest.fixture
@@ -588,12 +587,10 @@ def test_the_hubs_write_to_a_row_does_not_undo_an_edit_in_a_gap(start, systems):
     branch.put("01", price=50)
     settle(running)
     erp.records["", "01"]["price"] = 60
-    erp.hides_rows = True  # so that the echo comes before the verification
-    report_gap(erp, "lost")
-    until(lambda: verification(running, "erp")["state"] == "failed")
+    open_a_lasting_gap(running, erp)
     branch.put("01", name="Desk")
-    until(lambda: erp.get("01", "name") == "Desk")
-    settle(running)
+    until(lambda: systems["cache"].get("01", "name") == "Desk")
+    assert erp.get("01", "name") == "Lamp"
     erp.hides_rows = False
     until(lambda: erp.get("01") == branch.get("01") == {"id": "01", "name": "Desk", "price": 60})
 
@@ -835,10 +832,9 @@ def test_an_edit_in_a_gap_is_not_overwritten_by_the_write_whose_echo_was_lost(st
     erp.answer, erp.records["", "01"]["name"] = lambda write: None, "Edited in the gap"
     open_a_lasting_gap(running, erp)
     branch.put("01", price=50)
-    until(lambda: erp.get("01", "price") == 50)
-    settle(running)
+    until(lambda: systems["cache"].get("01", "price") == 50)
     erp.hides_rows = False
-    until(lambda: branch.get("01", "name") == erp.get("01", "name") == "Edited in the gap")
+    until(lambda: branch.get("01") == erp.get("01") == {"id": "01", "name": "Edited in the gap", "price": 50})
 
 
 @pytest.mark.parametrize(("kind", "stays"), [("lost", False), ("failover", True)])
@@ -859,8 +855,7 @@ def test_a_row_of_the_hubs_that_is_gone_after_a_gap_was_deleted_unless_a_failove
 
 
 @pytest.mark.parametrize("interruption", ["failure", "restart"])
-def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, hub, systems, interruption, monkeypatch):
-    monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 3600)
+def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, hub, systems, interruption):
     running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
     erp.lag = 1000
     until(lambda: any(row["source_backlog"] for row in found(running)["flows"]))

@@ -26,7 +26,7 @@ from crdtsync.hub.tasks.lifecycle.conditions import GAP, Reason
 
 log = logging.getLogger("crdtsync.hub")
 
-FAILING_SECONDS_MAX = 60  # for which writes wait for a stream that fails, or after a gap for a verification that does
+FAILING_SECONDS_MAX = 60  # for which other tasks wait for a stream that fails, and copies for a comparison that does
 SCANNED_AHEAD = state.ROOT + "scanned-ahead/"  # + system, while a scan may have read changes that its stream has not
 MAY_LACK_SCANNED = "Another server has taken over, and may lack rows that a backfill had just read."
 
@@ -176,15 +176,13 @@ class Gaps:
         return GAP.about(route.flow.name) if self.holds_writes(route) else None
 
     def holds_writes(self, route: Route) -> bool:
-        """Return whether a gap in a flow's log may hide edits, and a verification is about to look for them."""
+        """Return whether a gap in a flow's log may hide edits that no pass has looked for.  No time limit ends that."""
         gap = open_gap(self._store, route.flow.name)
         if gap is None or gap.kinds == ["held"]:
             return False
         report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
         if report is None or is_observed(route, gap):
             return True
-        if report.error and self._clock.time() > gap.since + FAILING_SECONDS_MAX:
-            return False
         if report.question is None or report.question.gap != gap.id:
             return True
         # Each table's own pass carries an answer out.  Related flows wait for all, so an order returns with its lines.

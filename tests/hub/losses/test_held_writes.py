@@ -4,7 +4,6 @@ import pytest
 
 from crdtsync.devtools.hub_sim.systems.database_connector import DatabaseConnector
 from crdtsync.hub import Unavailable
-from crdtsync.hub.recovery import gaps
 from tests.hub.losses.site import execute, flow, rows
 
 FLOWS = flow("erp") + flow("branch", extra="explicit_deletes_max = 1")
@@ -52,9 +51,8 @@ def await_question_about_the_edit(site):
 
 
 @pytest.mark.parametrize("prepare", [verified, with_held_deletions, with_an_open_question])
-def test_writes_wait_for_a_slow_verification_however_long_it_takes(site, pair, monkeypatch, prepare):
+def test_writes_wait_for_a_slow_verification_however_long_it_takes(site, pair, prepare):
     erp, branch = pair
-    monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 2)
     prepare(site, branch)
     edit_in_a_gap_and_then_elsewhere(site, erp, branch)
     assert rows(branch)[0] == ("1", "In the gap", 10)
@@ -62,7 +60,7 @@ def test_writes_wait_for_a_slow_verification_however_long_it_takes(site, pair, m
     await_question_about_the_edit(site)
 
 
-def test_writes_wait_for_a_verification_that_fails_for_a_short_time(site, pair, monkeypatch):
+def test_writes_wait_for_a_verification_however_long_it_fails(site, pair, monkeypatch):
     def refuse(*_):
         raise Unavailable("The table is locked.")
 
@@ -71,5 +69,6 @@ def test_writes_wait_for_a_verification_that_fails_for_a_short_time(site, pair, 
     with monkeypatch.context() as patch:
         patch.setattr(DatabaseConnector, "read_range", refuse)
         edit_in_a_gap_and_then_elsewhere(site, erp, branch)
-        assert rows(branch)[0] == ("1", "In the gap", 10)
+        site.wait(100)
+        assert rows(branch)[0] == ("1", "In the gap", 10) and "The table is locked." in " ".join(site.status())
     await_question_about_the_edit(site)
