@@ -19,7 +19,7 @@ from crdtsync.hub.records.merged import Merged, Provenance, Published, Winner
 from crdtsync.hub.records.settling import expand, system_of
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Time, Version
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.state import State, merged_prefix
+from crdtsync.hub.store.state import State, link_prefix, merged_prefix
 
 MIRROR_LINK = b"\x94"  # how the row of a `_MirrorLink` starts: a list of four items
 
@@ -160,3 +160,12 @@ def read_link(row: bytes, merged: Merged) -> Link:
     short, edits = _decode_mirror_link(row), {name: replace(edit) for name, edit in (merged.mirrored or {}).items()}
     known = {EXISTS: True} | {name: edit.value for name, edit in edits.items()}
     return Link(short.version, known, edits, short.ref, short.synced, short.correlation)
+
+
+def load_link(store: State, entity: str, key: str, name: str) -> Link:
+    """Return the link with that name, from its own row or else from the record's.  It ignores `Merged.stand_ins`."""
+    (own,) = store.rows.packed(link_prefix(entity, name), [key])
+    if own is not None and not own.startswith(MIRROR_LINK):
+        return Link.unpack(own)
+    merged, links = read_record(store.rows.packed(merged_prefix(entity), [key])[0])
+    return links.get(name, Link()) if own is None else read_link(own, merged)

@@ -8,19 +8,18 @@ and the sites that this concerns wait until it has.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache, lru_cache
 from itertools import chain
 from typing import Any, Literal
 
-import msgspec
-
 from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks, grouped
-from crdtsync.hub.records.members import Members, TableRule
+from crdtsync.hub.records.members import TableRule
 from crdtsync.hub.relay.dangling import Dangling
 from crdtsync.hub.rules.privacy.joins import Row
+from crdtsync.hub.rules.subsets.applied import applied_rules, note_applied_rules
 from crdtsync.hub.rules.subsets.graph import EVERY_SITE, Graph, Name, Node, Reach, Sites
 from crdtsync.hub.rules.subsets.orphans import Orphans
 from crdtsync.hub.rules.subsets.rows import Filling, RowReader, matches
@@ -29,19 +28,10 @@ from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.state import State
 
-RULES = sites.ROOT + "rules/"  # + system: by entity, the `TableRule` that the office has applied last
 KEYS_AT_ONCE = 500
 VALUES_CACHED = 4096  # combinations of the conditions' columns, for each of which all conditions are evaluated
 
 Readiness = Literal["ready", "waiting", "unusable"]
-
-
-def applied_rules(store: State, system: str, entities: Iterable[str]) -> dict[str, TableRule]:
-    """Return the rules of a system's subset.  One that the relay has not served has stored them with its members."""
-    if (row := store.rows.get(RULES + system)) is not None:
-        return msgspec.convert(row, dict[str, TableRule])
-    members = Members(store, system)
-    return {entity: rule for entity in entities if (rule := members.rule(entity))}
 
 
 class _Group:
@@ -188,7 +178,7 @@ class Audiences:
 
     def store_rules(self, system: str) -> None:
         """Call it once the site has got what follows from them."""
-        self._store.put_large(RULES + system, self.rules(system))
+        note_applied_rules(self._store, system, self.rules(system))
 
     # -- the records
 

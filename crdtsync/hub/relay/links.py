@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.joining import OPENINGS
 from crdtsync.hub.records.merged import Merged, TakenEdit
-from crdtsync.hub.records.stored import read_link, read_merged, read_published, read_record
+from crdtsync.hub.records.stored import read_link, read_merged, read_published
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.relay import stale
 from crdtsync.hub.relay.audiences import Audiences
@@ -82,13 +82,6 @@ def is_live(row: bytes | None) -> bool:
 
 def link_in(row: bytes | None) -> Link:
     return Link() if row is None else read_link(row, read_merged(None))
-
-
-def link_of(store: State, entity: str, key: str, prefix: str, info: LinkInfo) -> Link:
-    """The record's row has the link if its site has been out of the file for a while."""
-    if (own := store.rows.packed(prefix, [key])[0]) is not None:
-        return link_in(own)
-    return read_record(store.rows.packed(state.merged_prefix(entity), [key])[0])[1].get(info.name, Link())
 
 
 def _edited_values(record: Merged, theirs: Link, ours: Link) -> dict[str, Any]:

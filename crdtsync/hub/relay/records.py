@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.duplicates import forward_key
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_creator, read_link, read_merged, read_published, renamed_to
+from crdtsync.hub.records.stored import load_link, read_creator, read_link, read_merged, read_published, renamed_to
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.restored_hub import why_removals_wait
@@ -34,7 +34,7 @@ from crdtsync.hub.relay import views
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, Writes
 from crdtsync.hub.relay.grants import Grant
-from crdtsync.hub.relay.links import Links, is_live, link_in, link_of
+from crdtsync.hub.relay.links import Links, is_live, link_in
 from crdtsync.hub.rules.ids.equal_ids import drawn_prefix
 from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.rules.subsets.rows import is_edited
@@ -275,7 +275,7 @@ class Records:
         for prefix, info in self._links.own(entity).items():
             if own := found.links[prefix]:
                 links[info.name] = link_in(own)
-            elif (link := link_of(self._hub, entity, found.key, prefix, info)).may_exist:
+            elif (link := load_link(self._hub, entity, found.key, info.name)).may_exist:
                 links[info.name] = link  # a settled record has it in its own row, but the view has not
                 outcome.writes[Row(False, prefix + found.key)] = link.pack({})
         return links

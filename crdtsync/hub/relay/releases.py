@@ -12,7 +12,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.members import Members
-from crdtsync.hub.relay.links import link_of
+from crdtsync.hub.records.stored import load_link
 from crdtsync.hub.rules.ids.keys import Spelling
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
@@ -82,7 +82,7 @@ class Releases:
             return True
         if route.two_way:
             info = self._pipeline.layouts.links[flow.entity].get(route.link_prefix)
-            return info is not None and link_of(store, flow.entity, key, route.link_prefix, info).may_exist
+            return info is not None and load_link(store, flow.entity, key, info.name).may_exist
         cursor = cursors.load(store, flow.name, route.fingerprint)
         if cursor is None or cursors.lag(store, cursor).changes or Claims(store, flow).withholds_deletions:
             return True

@@ -8,11 +8,12 @@ from itertools import islice
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.members import Members
+from crdtsync.hub.records.stored import load_link
 from crdtsync.hub.relay import families
 from crdtsync.hub.relay.audiences import Audiences
 from crdtsync.hub.relay.copy import Row, SiteCopy, write
 from crdtsync.hub.relay.grants import GRANTS
-from crdtsync.hub.relay.links import LinkName, Links, link_of
+from crdtsync.hub.relay.links import LinkName, Links
 from crdtsync.hub.relay.records import Logged, Records
 from crdtsync.hub.relay.refusals import Refusals
 from crdtsync.hub.relay.rows import Exchange, owner_key
@@ -279,7 +280,9 @@ class ServedSite:
                 self.records.needed.update((entity, key) for key in Members(hub, self.system).keys(entity))
             links = self.links.own(entity) if rules[entity].is_divided else {}
             for keys in record_keys(hub, state.merged_prefix(entity)) if links else ():
-                held = (key for key in keys for each in links.items() if link_of(hub, entity, key, *each).may_exist)
+                held = (
+                    key for key in keys for each in links.values() if load_link(hub, entity, key, each.name).may_exist
+                )
                 self.records.needed.update((entity, key) for key in held)
 
     def inherit_rows(self) -> Iterator[None]:

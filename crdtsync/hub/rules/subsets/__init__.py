@@ -15,6 +15,7 @@ The screen of `rules/privacy` withholds every row of a divided table that is no 
 | `orphans`   | says whether a row without a parent has left its site               |
 | `moves`     | says which rows have entered or left one subset, and why            |
 | `selection` | feeds the graph from the records and the change log                 |
+| `applied`   | stores the rules that the office has applied for an invited site    |
 
 `records/members.py` stores the result.  `stages/outbound/subsets.py` delivers its changes, and
 `stages/edits/removals.py` keeps a removal from being read as a deletion.

@@ -7,11 +7,10 @@ and another system has given the row a value that the site lacks.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.hub.kit.spelling import joined_key
-from crdtsync.hub.records.stored import read_link, read_record
+from crdtsync.hub.records.stored import load_link, read_merged
 from crdtsync.hub.rules.privacy.joins import KEY, Join, key_fields, row_of
 from crdtsync.hub.rules.subsets.graph import Name
 from crdtsync.hub.rules.subsets.rows import matches
@@ -19,6 +18,7 @@ from crdtsync.hub.rules.subsets.shape import Shape
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs.site_renames import position
 from crdtsync.hub.store.state import State
 
 
@@ -26,22 +26,21 @@ class _Record:
     """A record, as far as it concerns one site."""
 
     def __init__(self, store: State, config: HubConfig, site: str, name: Name) -> None:
-        self._store, self._site, (entity, self._key) = store, site, name
+        self._store, self._site, self._name = store, site, name
+        entity, self._key = name
         self._flows = config.flows_about(entity)
-        self._merged, self._in_record = read_record(store.rows.packed(state.merged_prefix(entity), [self._key])[0])
+        self._merged = read_merged(store.rows.packed(state.merged_prefix(entity), [self._key])[0])
         self.is_known, self.exists = bool(self._merged.version), self._merged.exists
-        self.links = list(self._links_of(site))
+        self.links = self._links_of(site)
 
-    def _links_of(self, system: str) -> Iterator[Link]:
-        for flow in (each for each in self._flows if each.system == system):
-            prefix = state.link_prefix(flow.entity, flow.link)
-            if prefix in self._merged.stand_ins:
-                row = self._merged.stand_ins[prefix].link
-                yield Link() if row is None else Link.unpack(row)
-            elif (row := self._store.rows.packed(prefix, [self._key])[0]) is not None:
-                yield read_link(row, self._merged)
-            else:
-                yield self._in_record.get(flow.link, Link())
+    def _links_of(self, system: str) -> list[Link]:
+        return [self._link(name) for name in dict.fromkeys(flow.link for flow in self._flows if flow.system == system)]
+
+    def _link(self, name: str) -> Link:
+        stand_in = self._merged.stand_ins.get(state.link_prefix(self._name[0], name))
+        if stand_in is None or stand_in.notice <= position(self._store, stand_in.system):
+            return load_link(self._store, *self._name, name)
+        return Link() if stand_in.link is None else Link.unpack(stand_in.link)
 
     def lacked_values(self) -> dict[str, Any]:
         """Return the values from other systems that the site does not have."""

@@ -16,8 +16,8 @@ from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.mapping.sameness import same, seconds_of
 from crdtsync.hub.operations.relations import Relations
 from crdtsync.hub.records.members import TableRule
-from crdtsync.hub.relay.audiences import applied_rules
 from crdtsync.hub.rules.migrations.models import model_in
+from crdtsync.hub.rules.subsets.applied import applied_rules
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.time_stamps import is_stamp, is_stamp_column
 from crdtsync.hub.store.links.edit import number_in
@@ -43,7 +43,7 @@ class Likeness:
         names = [value for value in values if seconds_of(value) is None]
         compared = {name for name in {*one, *other} if not is_stamp(name, one.get(name) or other.get(name))}
         is_numbered = any(re.search(r"\d", name) for name in names)
-        if self._has_more_content or any(rule.followed and not rule.fields for rule in self.subset_rules):
+        if self._has_more_content or any(rule.followed for rule in self.subset_rules):
             return False
         if counters := {name for name, field in self._entity.fields.items() if field.merge == "sum"}:
             # A table of tallies has nothing but counts, and the columns that say what is counted.
