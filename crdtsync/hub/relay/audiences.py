@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from itertools import chain
 from typing import Any, Literal
 
@@ -38,6 +38,7 @@ class _Group:
     def __init__(self, store: State, shape: Shape, dangling: Dangling, buckets: Mapping[str, State]) -> None:
         self._store, self.shape, self._dangling, self._buckets = store, shape, dangling, buckets
         self.graph = Graph(self._has_left)
+        self._orphans: dict[str, Orphans] = {}  # by system, during one update
         self.rules: dict[str, dict[str, TableRule]] = {}  # by system and entity
         self.waiting: Sites = set()  # for `reading` to end
         self.reading: Iterator[dict[Name, Sites]] | None = None
@@ -53,16 +54,20 @@ class _Group:
     def _has_left(self, system: str, name: Name) -> bool:
         if system not in self.rules:
             return False
-        orphans = Orphans(self._store, self._config, Shape(self.rules[system], self.shape.joins), system)
-        return any(sites.leaving(self._buckets[system], name[0], [name[1]])) or orphans.has_left(name)
+        bucket = self._buckets[system]
+        if system not in self._orphans:
+            shape, held = Shape(self.rules[system], self.shape.joins), partial(_keys_in, bucket)
+            self._orphans[system] = Orphans(self._store, self._config, self._reader, self.graph, shape, system, held)
+        return any(sites.leaving(bucket, name[0], [name[1]])) or self._orphans[system].has_left(name)
 
     def _read_all(self) -> Iterator[dict[Name, Sites]]:
         for entity in self.shape.joins:
             prefix = state.merged_prefix(entity)
-            for keys in chunks((name.removeprefix(prefix) for name in self._store.bucket.keys(prefix)), KEYS_AT_ONCE):
+            for keys in chunks(_keys_in(self._store, entity), KEYS_AT_ONCE):
                 yield self.update(entity, dict(zip(keys, self._store.rows.packed(prefix, keys), strict=True)))
 
     def update(self, entity: str, rows: Mapping[str, bytes | None]) -> dict[Name, Sites]:
+        self._orphans.clear()
         nodes = {key: self._node(entity, key, record) for key, record in rows.items()}
         return {name: self.among(labels) for name, labels in self.graph.update(entity, nodes).items()}
 
@@ -262,8 +267,12 @@ class Audiences:
         return chain(group.graph.members(system) if group else (), *map(self._all, whole))
 
     def _all(self, entity: str) -> Iterator[Name]:
-        prefix = state.merged_prefix(entity)
-        return ((entity, name.removeprefix(prefix)) for name in self._store.bucket.keys(prefix))
+        return ((entity, key) for key in _keys_in(self._store, entity))
+
+
+def _keys_in(store: State, entity: str) -> Iterator[str]:
+    prefix = state.merged_prefix(entity)
+    return (name.removeprefix(prefix) for name in store.bucket.keys(prefix))
 
 
 def _digest(shape: Shape) -> str:

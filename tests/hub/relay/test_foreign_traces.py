@@ -38,11 +38,14 @@ def test_a_row_that_loses_its_parent_does_not_return_to_the_branch_that_has_ente
 
 GIVE = "UPDATE sale SET customer = 'c2', note = 'private'"
 MOVE = "UPDATE customer SET branch_id = 2 WHERE code = 'c1'; UPDATE sale SET note = 'private'"
+DETACH = "UPDATE sale SET customer = NULL, note = 'anonymous'"
 ORPHANINGS = [
     f"{GIVE}; UPDATE sale SET customer = NULL",
     f"{MOVE}; UPDATE sale SET customer = NULL",
     f"{GIVE}; UPDATE sale SET customer = NULL; DELETE FROM customer WHERE code = 'c2'",
     f"PRAGMA foreign_keys = OFF; {GIVE}; DELETE FROM customer WHERE code = 'c2'",
+    f"PRAGMA foreign_keys = OFF; {MOVE}; DELETE FROM customer WHERE code = 'c1'",
+    f"{MOVE}; UPDATE sale SET customer = NULL; DELETE FROM customer WHERE code = 'c1'",
 ]
 
 
@@ -62,6 +65,18 @@ def test_a_row_that_moves_and_loses_its_parent_at_once_leaves(company, monkeypat
     assert not leaks and company.erp.rows(SALES) == [("x",)]
 
 
+def test_a_row_leaves_if_its_deleted_parent_was_only_needed_at_the_branch(company, monkeypatch):
+    calls = "CREATE TABLE call (code TEXT PRIMARY KEY, branch_id INTEGER, customer TEXT REFERENCES customer)"
+    company, leaks = company(statements=[calls]), watch(monkeypatch, "branch1", "private")
+    company.erp.run("INSERT INTO call VALUES ('k', 1, 'c2')")
+    company.sell(1, "x")
+    company.has(1, CUSTOMERS, [("c1", 1), ("c2", 0)])
+    clock.sleep(5)
+    company.erp.run(GIVE, "UPDATE sale SET customer = NULL", "DELETE FROM call", "DELETE FROM customer")
+    company.has(1, SALES, [])
+    assert not leaks
+
+
 @pytest.mark.parametrize("deletion", [(), ("DELETE FROM customer",)])
 @pytest.mark.parametrize("is_away", [False, True])
 def test_a_row_that_loses_its_parent_within_the_subset_stays_and_takes_edits(company, deletion, is_away):
@@ -77,6 +92,54 @@ def test_a_row_that_loses_its_parent_within_the_subset_stays_and_takes_edits(com
     clock.sleep(5)
     company.cluster.heal()
     company.has(1, "SELECT customer, note FROM sale", [(None, "paid")])
+
+
+def test_a_row_stays_if_its_deleted_parent_had_moved_in_or_got_other_values(company):
+    company = company(1)
+    company.erp.run("INSERT INTO customer VALUES ('c2', 2, '', 0)")
+    move(company, "c2", 1)
+    company.has(1, CUSTOMERS, [("c1", 0), ("c2", 0)])
+    company.tills[1].run("INSERT INTO sale VALUES ('x', 'c2', '')")
+    company.has(0, SALES, [("x",)])
+    company.erp.run("UPDATE customer SET email = '', points = 5", DETACH, "DELETE FROM customer")
+    company.has(1, "SELECT customer, note FROM sale", [(None, "anonymous")])
+
+
+@pytest.mark.parametrize("branch", [1, 2])
+def test_a_row_whose_parent_is_deleted_goes_by_the_parent_of_that(company, monkeypatch, branch):
+    lines = "CREATE TABLE line (code TEXT PRIMARY KEY, sale TEXT REFERENCES sale ON DELETE SET NULL, note TEXT)"
+    company, leaks = company(1, statements=[lines]), watch(monkeypatch, "branch1", "private")
+    company.sell(1, "x")
+    company.tills[1].run("INSERT INTO line VALUES ('l', 'x', '')")
+    company.has(0, "SELECT code FROM line", [("l",)])
+    clock.sleep(5)
+    moving = f"UPDATE customer SET branch_id = {branch}"
+    company.erp.run(moving, "UPDATE line SET note = 'private'", "DELETE FROM sale")
+    company.has(1, "SELECT sale, note FROM line", [(None, "private")] if branch == 1 else [])
+    assert branch == 1 or not leaks
+
+
+@pytest.mark.parametrize("deletion", [(), ("DELETE FROM member",)])
+@pytest.mark.parametrize("is_stopped", [False, True])
+@pytest.mark.parametrize("branch", [1, 2])
+def test_a_row_goes_by_a_last_parent_that_it_has_named_by_another_column(
+    company, monkeypatch, branch, is_stopped, deletion
+):
+    stamps = "CREATE TABLE stamp (code TEXT PRIMARY KEY, card TEXT REFERENCES member (card), note TEXT)"
+    tables = MEMBERS[0], stamps, "INSERT INTO member VALUES ('m', 1, 'card', '')"
+    company, leaks = company(1, statements=tables), watch(monkeypatch, "branch1", "private")
+    company.has(1, "SELECT code FROM member", [("m",)])
+    company.tills[1].run("INSERT INTO stamp VALUES ('s', 'card', '')")
+    company.has(0, "SELECT code FROM stamp", [("s",)])
+    clock.sleep(5)
+    if is_stopped:
+        company.office.stop()
+    moving = f"UPDATE member SET branch_id = {branch}"
+    company.erp.run(moving, "UPDATE stamp SET card = NULL, note = 'private'", *deletion)
+    if is_stopped:
+        company.start_office()
+    company.has(1, "SELECT card, note FROM stamp", [(None, "private")] if branch == 1 else [])
+    assert branch == 1 or not leaks
 
 
 def test_a_row_without_a_parent_stays_at_the_branch_that_has_entered_it(company):

@@ -75,6 +75,37 @@ def test_a_row_that_loses_its_parent_elsewhere_does_not_return_to_the_branch_tha
 
 
 @long
+@pytest.mark.parametrize("branch", [1, 2])
+def test_a_row_whose_parent_is_deleted_stays_only_if_that_has_not_moved_before(chain, branch):
+    office, leeds, _ = chain.open(action="ON DELETE SET NULL")
+    leeds.run(*new_sale("s", "ann"))
+    holds(office, ANN, BOB, "s sx sy")
+    chain.stop()
+    office.run(edit("ann", f"branch_id = {branch}"), "UPDATE sale SET name = 'new' WHERE name = 's'")
+    office.run("DELETE FROM customer WHERE name = 'ann'")
+    chain.start()
+    holds(leeds, "new sx sy" if branch == 1 else "")
+
+
+@long
+def test_a_row_whose_removal_is_refused_still_leaves_after_a_restart_without_its_moved_parent(chain):
+    office, leeds, _ = chain.open(action="ON DELETE SET NULL")
+    leeds.run("CREATE TABLE voucher (sale_id int REFERENCES sale (id))")
+    leeds.run("INSERT INTO sale (name, customer_id) SELECT 's', id FROM customer")
+    leeds.run("INSERT INTO voucher SELECT id FROM sale WHERE name = 's'")
+    holds(office, ANN, BOB, "s")
+    chain.stop()
+    office.run(edit("ann", "branch_id = 2"), "UPDATE sale SET name = 'new' WHERE name = 's'")
+    office.run("DELETE FROM customer WHERE name = 'ann'")
+    chain.start()
+    until(lambda: len(chain.letters()) == 2, 60)
+    chain.stop()
+    leeds.run("DELETE FROM voucher")
+    chain.start()
+    holds(leeds)
+
+
+@long
 def test_a_row_brings_its_parent_without_the_other_children_for_as_long_as_it_needs_it(chain, kinds):
     office, leeds, york = chain.open(kinds)
     office.run(f"INSERT INTO visit (name, branch_id, customer_id) VALUES ('v', 1, {id_of('customer', 'bob')})")

@@ -102,6 +102,10 @@ class Graph:
         query = "SELECT name FROM node CROSS JOIN address ON parent = id WHERE entity = ? AND key = ?"
         return {name for (name,) in self._run(query, (entity, key))}
 
+    def rows_at(self, address: str) -> list[Name]:
+        query = "SELECT entity, key FROM address CROSS JOIN node ON id = parent WHERE name = ?"
+        return self._run(query, (address,)).fetchall()
+
     def rows_referring_to(self, address: str) -> list[Name]:
         query = "SELECT DISTINCT entity, key FROM reference CROSS JOIN node ON id = child WHERE name = ?"
         return self._run(query, (address,)).fetchall()
@@ -121,8 +125,7 @@ class Graph:
         had = {name for (name,) in self._run("SELECT name FROM reference WHERE child = ?", (id,))}
         references = {name for name, _ in node.references} - had
         addresses = set(node.addresses) - self.addresses_of(entity, key)
-        query = "SELECT entity, key FROM address CROSS JOIN node ON id = parent WHERE name = ?"
-        named = {name: self._run(query, (name,)).fetchall() for name in references | addresses}
+        named = {name: self.rows_at(name) for name in references | addresses}
         rows = {row for some in named.values() for row in some}
 
         may_be_own = site in node.matches or any(follows and name in references for name, follows in node.references)

@@ -60,17 +60,17 @@ class RowReader:
     def node_of_row(self, shape: Shape, entity: str, row: Row, matching: Matching) -> Node:
         own = ((join, texts(row, join.referenced)) for join in shape.referring.get(entity, ()))
         parents = ((join, join.values_in(row)) for join in shape.joins[entity])
-        addresses = [self._address(join, found) for join, found in own if found]
-        references = [(self._address(join, found), shape.follows(join)) for join, found in parents if found]
+        addresses = [self.address(join, found) for join, found in own if found]
+        references = [(self.address(join, found), shape.follows(join)) for join, found in parents if found]
         sites = matching(entity, row) if shape.rules[entity].is_divided else (EVERY_SITE,)
         return Node(sites, "", addresses, references)
 
     def referring_fields(self, shape: Shape, entity: str, row: Row) -> list[tuple[str, Texts]]:
         """Return the address of each of a row's parents, with the fields that refer to it."""
         parents = ((join, join.values_in(row)) for join in shape.joins[entity])
-        return [(self._address(join, found), join.fields) for join, found in parents if found]
+        return [(self.address(join, found), join.fields) for join, found in parents if found]
 
-    def _address(self, join: Join, values: Texts) -> str:
+    def address(self, join: Join, values: Texts) -> str:
         if join.parent in self._ignoring_case:
             values = tuple(each.rstrip(" ").casefold() for each in values)
         return state.digest(join.parent, join.referenced, values)

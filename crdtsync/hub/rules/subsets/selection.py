@@ -38,7 +38,8 @@ class Selection:
         self._config, self._store, self._system, self._log = config, store, system, ChangeLog(store)
         self._condition = config.systems[system].subset
         self._reader, self._filling = RowReader(config), Filling(config, store)
-        self.members, self.moves, self.shape = Members(store, system), Moves(system, Graph()), Shape({}, {})
+        self._graph = Graph()
+        self.members, self.moves, self.shape = Members(store, system), Moves(system, self._graph), Shape({}, {})
         self._cursors: list[Cursor] = []
 
     # -- the tables
@@ -73,9 +74,8 @@ class Selection:
 
         Under the same condition, the members can only have changed through edits that the last graph has not followed.
         """
-        orphans = Orphans(self._store, self._config, shape, self._system)
-        graph = Graph(lambda _system, name: orphans.has_left(name))
-        self.moves, self.shape, is_edit = Moves(self._system, graph), shape, bool(self._rules_under_condition())
+        self._graph = Graph(lambda _system, name: self._orphans.has_left(name))
+        self.moves, self.shape, is_edit = Moves(self._system, self._graph), shape, bool(self._rules_under_condition())
         self._cursors = [Cursor.at_end(self._log, entity, self._store.clock.time()) for entity in shape.joins]
         for entity in shape.joins:
             was_whole = shape.rules[entity].is_divided and not self.members.is_divided(entity)
@@ -122,6 +122,9 @@ class Selection:
 
     def _read(self, entity: str, rows: dict[str, bytes | None], *, is_edit: bool, are_changes: bool = False) -> None:
         """A build cannot tell which rows are new, but it follows a start, after which the flows read all changes."""
+        self._orphans = Orphans(
+            self._store, self._config, self._reader, self._graph, self.shape, self._system, self.members.keys
+        )
         nodes = {key: self._node(entity, key, packed) for key, packed in rows.items()}
         entered = [key for key, row in rows.items() if row and nodes[key] and read_creator(row) == self._system]
         causes = dict.fromkeys(nodes, is_edit)

@@ -37,7 +37,7 @@ from crdtsync.hub.store.links.snapshots import History
 from crdtsync.hub.store.state import ROW_BYTES_MAX
 
 TRY_AGAIN = None  # replaces a counter's total in `Link.refused`: the refusal stays reported, but any total is sent
-OPTIONAL_FIELDS = 13  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 14  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -105,6 +105,8 @@ class Link(Struct, array_like=True):
     unechoed: int | None = None
     # RULE: the row gets no write until the record has noted a decision about this.  See `recovery/held_rows.py`.
     found: Finding | None = None
+    # RULE: only a deleted row has these.  They are the times of the system's updates of it, whose `edits` are gone.
+    last_updates: dict[str, Time] = {}
 
     # -- what the system has
 
@@ -228,6 +230,14 @@ class Link(Struct, array_like=True):
     def last_seen(self, name: str) -> Time:
         """Return the time of the last written value that the log has reached.  An edit has not seen later ones."""
         return self.written[name].seen if name in self.written else NEVER
+
+    def last_edited(self, name: str) -> Time:
+        """Return the time of the system's last edit of a field.  Of a deleted row, only updates are remembered."""
+        return max(time_of(self.edits.get(name)), self.last_updates.get(name, NEVER))
+
+    def last_had(self, name: str) -> Time:
+        """Return the time of the latest edit of a field that the system has made or was sent."""
+        return max(self.last_edited(name), self.written.get(name, Written()).time)
 
     def erased(self, *, assume_row: bool = False) -> Link:
         """Return a link without any values, which is enough to delete the record in the system.

@@ -18,6 +18,7 @@ from crdtsync.hub.store.links.edit import (
     NEVER,
     REMOVED,
     UNKNOWN,
+    Edit,
     Rules,
     Snapshot,
     Time,
@@ -25,6 +26,7 @@ from crdtsync.hub.store.links.edit import (
     after_deletion,
     counts,
     first_time,
+    is_dated,
     moved,
     next_edit,
     time_of,
@@ -67,6 +69,8 @@ def observe(
     is_known_deletion = version == link.version and link.known == {EXISTS: False}  # an echo is observed twice
     if not (snapshot[EXISTS] or is_known_deletion):
         _forget_fields(link, rules, version, own)
+    elif link.last_updates and snapshot[EXISTS]:
+        link.last_updates = {}
     if link.versions or not link.known.keys() <= snapshot.keys():
         link.versions = {name: link.versions.get(name, link.version) for name in link.known if name not in snapshot}
     if version == link.version and not link.pending and snapshot.items() <= link.known.items():
@@ -94,9 +98,18 @@ def _forget_fields(link: Link, rules: Rules, version: Version, own: bool) -> Non
     # If the hub has created the record again before this echo, the deletion is no later than that creation.
     written = link.written.get(EXISTS, Written())
     deleted_by_hub_at = written.time if own and written.value is not None else None
-    link.edits = after_deletion(link.edits, deleted_by_hub_at, rules.policies)
+    edits, link.edits = link.edits, after_deletion(link.edits, deleted_by_hub_at, rules.policies)
+    _note_last_updates(link, edits)
     if own and link.was_deleted_by_hub and not (link.pending.get(EXISTS) or link.unechoed):  # else an insert follows
         link.written = {EXISTS: written}
+
+
+def _note_last_updates(link: Link, edits: dict[str, Edit]) -> None:
+    """Keep the times of the edits that a deletion has dropped.  They show whether the row had left a subset before."""
+    existence = edits.get(EXISTS)
+    created_at = existence.time if existence is not None and existence.old is None else NEVER  # for the first time
+    times = ((name, edit.time) for name, edit in edits.items() if name not in link.edits)
+    link.last_updates = link.last_updates | {name: time for name, time in times if is_dated(time) and time > created_at}
 
 
 def _compare(
