@@ -1,4 +1,9 @@
-"""Gives a site the notices of changed keys.  It has to take each, but is told only of the keys that it knows."""
+"""Gives a site the notices of changed keys.  It has to take each, but is told only of the keys that it knows.
+
+The office changes the links under the other keys itself.  No batch can have both such a change and the site's notice,
+since they are in different buckets.  So the site gets each notice before the next is looked at, and a restart repeats
+only the last one.  It moves no link twice, since the batch that moves a link also replaces the office's own notice.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +14,7 @@ from msgspec.structs import replace
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import codec
 from crdtsync.hub.records.merged import is_parking_key, parking_key
-from crdtsync.hub.relay.copy import Row, SiteCopy, write
+from crdtsync.hub.relay.copy import Row, SiteCopy, Writes, write
 from crdtsync.hub.relay.links import link_in
 from crdtsync.hub.rules.subsets.graph import Name
 from crdtsync.hub.stages.merge.renaming import resealed
@@ -29,12 +34,12 @@ class Notices:
         self._hub, self._copy, self._needed, self._routes = hub, copy, needed, routes
         self._parked: set[str] = set()  # the keys under which the site's notices park a link, until one moves it on
 
-    def view(self, packed: bytes, present: bytes | None) -> bytes:
+    def view(self, row: Row, packed: bytes, present: bytes | None) -> bytes:
         """Return a notice as the site may see it.  `present` is what it has."""
         notice = _decode_notice(packed)
         entity = notice.link.removeprefix(state.ENTITIES).partition("/")[0]
         if present is None:
-            given = self._choose_form(entity, notice)
+            given = self._choose_form(row, entity, notice)
         else:
             forms = {packed: notice, codec.pack(partial := _without_old_key(notice)): partial}
             given = forms.get(present, _without_keys(notice))
@@ -43,12 +48,15 @@ class Notices:
         self._parked.update(filter(is_parking_key, [given.to]))
         return packed if given == notice else codec.pack(given)
 
-    def _choose_form(self, entity: str, notice: Notice) -> Notice:
+    def _choose_form(self, row: Row, entity: str, notice: Notice) -> Notice:
         """A change of key moves the link under the old key, and ends the one to the new key's former record."""
-        if notice.answers and notice.source == notice.link:
+        if not notice.link or (notice.answers and notice.source == notice.link):
             return notice
-        if self._move_kept_link(entity, notice):
-            return notice if notice.inherited else _without_keys(notice)
+        if move := self._move_of_kept_link(entity, notice):
+            given = notice if notice.inherited else _without_keys(notice)
+            with self._hub.bucket.batch():
+                write(self._hub, move | {row: codec.pack(given)})
+            return given
         if notice.inherited or self._knows(entity, notice.key) or Row(False, notice.link + notice.key).read(self._hub):
             return notice
         if self._knows(entity, notice.to):
@@ -63,23 +71,22 @@ class Notices:
         has_copy = Row(False, state.merged_prefix(entity) + key).read(self._copy.store) is not None
         return has_copy or (entity, key) in self._needed or key in self._parked
 
-    def _move_kept_link(self, entity: str, notice: Notice) -> bool:
-        """Move the link to a record that the site has released, so that the site does not learn the new key.
+    def _move_of_kept_link(self, entity: str, notice: Notice) -> Writes:
+        """Return the writes that move the link to a record that the site has released, if there is such a link.
 
-        Returns whether there was such a link.
+        The site then need not learn the new key.
         """
         old, new = Row(False, notice.link + notice.key), Row(False, notice.link + notice.to)
         if not notice.to or (kept := old.read(self._hub)) is None or new.read(self._hub):
-            return False
+            return {}
         if any(self._knows(entity, key) for key in (notice.key, notice.to)):
-            return False
+            return {}
         if old.read(self._copy.store) or new.read(self._copy.store):
-            return False
+            return {}
         route = next((each for each in self._routes().values() if each.link_prefix == notice.link), None)
         if route is None or (link := link_in(kept)).may_exist:
-            return False
-        write(self._hub, {old: None, new: resealed(route.mapper.fields, link, notice.to).pack({})})
-        return True
+            return {}
+        return {old: None, new: resealed(route.mapper.fields, link, notice.to).pack({})}
 
 
 def _without_keys(notice: Notice) -> Notice:

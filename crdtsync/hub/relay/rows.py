@@ -210,7 +210,7 @@ class Exchange:
     # -- to the site
 
     def changes(self, rows: Collection[Row]) -> Writes:
-        """Return the writes that give the site these rows as it should have them."""
+        """Return the writes that give the site these rows as it should have them.  It writes notices itself."""
         writes: Writes = {}
         for row in sorted(rows):  # a notice depends on the earlier ones
             family, rest = family_of(row)
@@ -221,7 +221,10 @@ class Exchange:
             if (is_request and self._refusals.has(row.key)) or (family in OVERRIDABLE and not ours):
                 continue
             if (wanted := self._view(row, present)) != present:
-                writes[row] = wanted
+                if wanted is not None and row.key.startswith(site_renames.NOTICES):
+                    self._copy.write({row: wanted})  # at once; see `notices.py`
+                else:
+                    writes[row] = wanted
             if family.owner == "first" and ours is None and self._hub.rows.get(owner_key(row)) is not None:
                 self._hub.rows.delete(owner_key(row))
         return writes
@@ -238,7 +241,7 @@ class Exchange:
         if name := record_in(family, packed):
             is_reader = self._holds(*name) and not self._links.is_outside(*name)
         elif (owner := self.owners.of(row, family, rest, packed)) == self._system:
-            return self._notices.view(packed, present) if row.key.startswith(site_renames.NOTICES) else packed
+            return self._notices.view(row, packed, present) if row.key.startswith(site_renames.NOTICES) else packed
         else:
             is_reader = family.readers == "all" or (family.readers == "office" and owner == OFFICE)
         owners, links = self.owners, self._links
