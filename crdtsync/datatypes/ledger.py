@@ -2,6 +2,8 @@
 
 A movement is a multi-value row under its id, so an id counts once wherever and however often it is posted. Posting it
 again with another amount or time revises it. Of concurrent versions the most often revised wins, then the earliest.
+`revise` changes a movement only if it is as expected. It does not raise the revision, and gives a new movement the
+revision -1, so that a concurrent post wins.
 A count is a level at a time; the latest count supersedes the movements up to and including its time.
 
     tail                payload
@@ -15,9 +17,6 @@ member gives it a new date. An edge node does neither, because its own clock may
 Only a movement's row tells a late movement from a repeated one, so no sum may replace it. A fold removes just the
 movements that the count has superseded, and needs no other replica's consent for that. It spares those of the last
 `KEEP` seconds, since a retry that has no time is recognised by its id alone.
-
-A movement of 0 that is dated before 1970 is *void*, and a fold removes it even without a count. So a caller that keeps
-the ids elsewhere can take single movements out of a ledger, by revising them.
 
 `Total` keeps the sum of the movements up to date, so that reading does not scan them.
 """
@@ -169,6 +168,28 @@ def put_movement(txn: Txn, place: Place, rowkey: bytes, amount: int, when: int |
         txn.put(rowkey, values_set(image, actor, seq, payload))
 
 
+def revise(txn: Txn, place: Place, arguments: list[bytes]) -> None:
+    """Change, add or remove a movement if it is stored as expected. Creates no event otherwise."""
+    id, *versions = arguments_of(arguments, "id", "expected", "new")
+    rowkey, (expected, new) = place.prefix + MOVEMENT_TAIL + check_id(id), map(_time_and_amount, versions)
+    stored = _movement_of(image := txn.get(rowkey))
+    if expected != (stored and (stored.at, stored.amount)) or new == expected:
+        return
+    if new is not None:
+        put_value(txn, rowkey, values.encode([-1 if stored is None else stored.revision, *new]))
+    elif image is not None:
+        rows_remove(txn, [(rowkey, image)])
+
+
+def _time_and_amount(version: Any) -> tuple[int, int] | None:
+    match version:
+        case None:
+            return None
+        case [amount, at]:
+            return times.instant_us(at), check_amount(amount, "amount")
+    raise InvalidValue(f"A movement is {version!r:.40}; it must be (amount, at) or None.", hint="")
+
+
 def count(txn: Txn, place: Place, arguments: list[bytes]) -> None:
     """Record a count. Creates no event if a later count is stored, unless that is in the future."""
     _count(txn, place, *arguments_of(arguments, "level", "at"))
@@ -202,7 +223,7 @@ def _now(txn: Txn, place: Place) -> int:
 
 
 def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
-    """Run one step of removing the movements up to a given time that the count has superseded, or that are void.
+    """Run one step of removing the movements up to a given time that the count has superseded.
 
     The first step has the cursor None. Returns the cursor for the next step, or None when done.
     """
@@ -211,11 +232,10 @@ def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
     until = min(times.instant_us(before, "before"), txn.now_us() - times.duration_us(keep, "keep"))
     head, counted = place.prefix + MOVEMENT_TAIL, _count_of(txn.get(place.prefix + COUNT_TAIL))
     start = b"" if cursor is None else head + check_id(cursor)
-    is_misdated = counted.at > txn.now_us() + SKEW_MAX  # an earlier count can replace it
+    if not NEVER < counted.at <= txn.now_us() + SKEW_MAX:  # an earlier count can replace one from the future
+        return None
     rows = txn.scan(head, start, SLICE)
-    spared = set(_after(rows, NEVER if is_misdated else min(until, counted.at))[0])
-    before_1970 = spared.difference(_after(rows, min(until, -1))[0])
-    spared -= {row for row, (_, _, amount) in _with_movements(list(before_1970)) if not amount}
+    spared = set(_after(rows, min(until, counted.at))[0])
     rows_remove(txn, [row for row in _after(rows, NEVER)[0] if row not in spared])
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
 
@@ -330,6 +350,7 @@ def check(tail: bytes, payloads: list[Any]) -> None:
 
 VERBS = (
     POST := Verb("ledger.post", post, ARGUMENTS),
+    REVISE := Verb("ledger.revise", revise, ARGUMENTS),
     COUNT := Verb("ledger.count", count, ARGUMENTS),
     FOLD := Verb("ledger.fold", fold, ARGUMENTS, writes=False, bulk=True, returns=True),
     LOAD := Verb("ledger.load", load, VALUE, bulk=True),

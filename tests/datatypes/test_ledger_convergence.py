@@ -1,4 +1,4 @@
-"""A fold changes no ledger's level, whatever arrives afterwards and in whichever order."""
+"""Neither a fold nor `revise` undoes a post, whatever arrives afterwards and in whichever order."""
 
 from itertools import permutations
 
@@ -52,3 +52,9 @@ def test_each_dated_movement_after_the_latest_count_counts_once(steps, times):
     moved = sum(AMOUNTS[id] for id in {id for _, verb, id in steps if verb == "post"} if dates[id] > counted_at)
     dated = [(node, verb, (it, AMOUNTS[it], dates[it]) if verb == "post" else it) for node, verb, it in steps]
     assert levels_after(dated)[0] - moved in ({level for level, at in counts if at == counted_at} or {0})
+
+
+@given(st.none() | st.tuples(st.just(1), TIME), st.none() | st.tuples(st.sampled_from([1, 100]), TIME), TIME)
+def test_a_post_wins_over_a_concurrent_call_of_revise(stored, new, at):
+    before = [(0, "post", ("a", *stored)), (1, "merge", 0)] if stored else []
+    assert levels_after([*before, (0, "revise", ("a", stored, new)), (1, "post", ("a", 10, at))]) == [10] * 3

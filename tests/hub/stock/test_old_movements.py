@@ -1,10 +1,10 @@
 """The hub forgets only what a count has superseded, and a ledger of any length follows its record."""
 
-from contextlib import closing
+from contextlib import closing, contextmanager
+from itertools import count, product
 
 import pytest
 
-from crdtsync import Ledger
 from crdtsync.errors import ValueTooLarge
 from crdtsync.hub.runtime.merging import _follow_records
 from crdtsync.hub.runtime.upkeep.retention import Retainer
@@ -155,18 +155,67 @@ def test_a_long_ledger_is_deleted_with_its_record(hub, first_sale):
     assert (hub.records, stock(hub).exists, hub.letters) == ({}, False, [])
 
 
-def test_a_sale_during_the_steps_of_a_rename_moves_too(hub, first_sale, monkeypatch):
-    fold = Ledger.fold
+@contextmanager
+def before_batches(hub, action):
+    """Call `action` with the number of each batch, once the hub has read what it needs for that."""
+    numbers = count()
 
-    def fold_among_sales(ledger, *arguments, **options):
-        monkeypatch.setattr(Ledger, "fold", fold)
-        stock(hub).post("before", -100, at=first_sale)
-        fold(ledger, *arguments, **options)
-        stock(hub).post("after", -10, at=first_sale)
+    def preceded(batch):
+        def begin(*arguments, **options):
+            action(next(numbers))
+            return batch(*arguments, **options)
 
-    monkeypatch.setattr(Ledger, "fold", fold_among_sales)
-    hub.a.read(hub.a.move("K", "M"))
-    assert level(hub, "M") == 7890
+        return begin
+
+    with pytest.MonkeyPatch.context() as patch:
+        for name in "batch", "checked_batch":
+            patch.setattr(hub.store.bucket, name, preceded(getattr(hub.store.bucket, name)))
+        yield
+
+
+def present_stock(hub):
+    return stock(hub, "M" if "x" in hub.node.map("item:M") else "K")
+
+
+# 500 sales take the batch that is too large, 5 that shorten the ledger, the rename, and 6 that put the movements back.
+@pytest.mark.parametrize(("sales", "step"), [(5, 0), *((500, step) for step in range(13))])
+def test_posts_before_any_batch_of_a_rename_have_their_usual_effect(hub, monkeypatch, sales, step):
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    first, unmoved = clock.time(), hub.node.ledger("unmoved")
+    unmoved.count(10_000, at=stock(hub).counted_at)
+    for ledger, number in product([stock(hub), unmoved], range(sales + 1)):
+        ledger.post(f"sale {number}", -1, at=first + number / 100 if number else first - 100)
+    clock.sleep(40)
+    assert level(hub) == 10_000 - sales
+
+    def post(batch):
+        for ledger in (present_stock(hub), unmoved) if batch == step else ():
+            ledger.post("new", -7, at=first + 30)
+            ledger.post("sale 0", -1)  # a repeat of one that the count has superseded
+            for number in range(1, sales, 50):
+                ledger.post(f"sale {number}", -3)
+                ledger.post(f"sale {number + 1}", 0)
+                ledger.post(f"sale {number + 2}", -5, at=first + 20)
+                ledger.post(f"sale {number + 3}", -1, at=first - 50)
+
+    with before_batches(hub, post):
+        hub.a.read(hub.a.move("K", "M"))
+    assert len(unmoved.entries) == sales + 3
+    assert (stock(hub, "M").entries, stock(hub).exists, rows_set_aside(hub)) == (unmoved.entries, False, [])
+    assert (level(hub, "M"), hub.letters) == (unmoved.value, [])
+
+
+def test_a_rename_that_sales_keep_overtaking_fails_without_loss_and_can_be_repeated(hub):
+    event, sales = hub.a.move("K", "M"), []
+
+    def post(batch):
+        sales.append(batch)
+        present_stock(hub).post(f"sale {batch}", -1)
+
+    with before_batches(hub, post), pytest.raises(long_ledgers.LedgerChanged, match="item:K"):
+        hub.a.read(event)
+    hub.a.read(event)
+    assert (level(hub, "M"), hub.letters) == (10_000 - len(sales), [])
 
 
 def test_a_sale_from_a_fast_clock_moves_with_a_long_ledger(hub, first_sale):
@@ -180,20 +229,13 @@ class Killed(BaseException):
 
 
 def kill(hub, event, *, after_steps):
-    """Read an event, and restart in place of the batch or fold that follows so many."""
-    left = iter(range(after_steps))
+    """Read an event, and restart in place of the batch that follows so many."""
 
-    def dying(step):
-        def run_or_die(*arguments, **options):
-            if next(left, None) is None:
-                raise Killed
-            return step(*arguments, **options)
+    def die(batch):
+        if batch >= after_steps:
+            raise Killed
 
-        return run_or_die
-
-    with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):
-        for owner, name in (hub.store.bucket, "batch"), (hub.store.bucket, "checked_batch"), (Ledger, "fold"):
-            patch.setattr(owner, name, dying(getattr(owner, name)))
+    with before_batches(hub, die), pytest.raises(Killed):
         hub.a.read(event)
     hub.restart()
 
@@ -207,8 +249,8 @@ def rows_set_aside(hub):
     return hub.rows(state.ROOT + "set-aside/")
 
 
-# The batch that is too large, 20 that shorten the ledger, a fold, the rename, and 20 that put the movements back.
-@pytest.mark.parametrize(("steps", "key"), [(2, "K"), (21, "K"), (22, "K"), (23, "M"), (24, "M"), (42, "M")])
+# The batch that is too large, 20 that shorten the ledger, the rename, and 21 that put the movements back.
+@pytest.mark.parametrize(("steps", "key"), [(2, "K"), (21, "K"), (22, "M"), (23, "M"), (41, "M"), (42, "M")])
 def test_a_kill_between_the_steps_of_a_rename_loses_no_movement(hub, first_sale, steps, key):
     entries, event = stock(hub).entries, hub.a.move("K", "M")
     kill(hub, event, after_steps=steps)
@@ -219,7 +261,7 @@ def test_a_kill_between_the_steps_of_a_rename_loses_no_movement(hub, first_sale,
     assert (hub.records, stock(hub, "M").entries) == ({"M": {"x": 1, "n": 8000}}, entries)
 
 
-@pytest.mark.parametrize("steps", [2, 21, 22])
+@pytest.mark.parametrize("steps", [2, 20, 21])
 def test_posts_and_renames_before_an_interrupted_rename_is_finished_count_once(hub, first_sale, steps):
     kill(hub, event := hub.a.move("K", "M"), after_steps=steps)
     stock(hub).post("sale 0", -1)
@@ -233,7 +275,7 @@ def test_posts_and_renames_before_an_interrupted_rename_is_finished_count_once(h
 
 
 def test_a_kill_during_a_deletion_brings_no_movement_back(hub, first_sale):
-    kill(hub, hub.a.delete("K"), after_steps=23)
+    kill(hub, hub.a.delete("K"), after_steps=22)
     start_merging(hub)
     assert (hub.records, stock(hub).exists, rows_set_aside(hub)) == ({}, False, [])
 
@@ -241,10 +283,10 @@ def test_a_kill_during_a_deletion_brings_no_movement_back(hub, first_sale):
 def test_a_refused_rename_leaves_a_long_ledger_as_it_was(hub, first_sale, monkeypatch):
     entries, write = stock(hub).entries, Committer._write_checked
 
-    def refuse_when_short(committer, work, parts, ignored_by):
+    def refuse_when_short(committer, work, parts, *rest):
         if any(part.delete for part in parts) and len(stock(hub).entries) < 2000:
             raise ValueTooLarge("The record is too large.")
-        write(committer, work, parts, ignored_by)
+        write(committer, work, parts, *rest)
 
     monkeypatch.setattr(Committer, "_write_checked", refuse_when_short)
     hub.a.read(hub.a.move("K", "M"))

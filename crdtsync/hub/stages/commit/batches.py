@@ -180,27 +180,27 @@ class Committer:
         return (follower := self.map_followers.get(entity)) is None or follower.is_disturbed
 
     def _write(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
+        moves = long_ledgers.moves_in(work, parts)
+        write = partial(self._write_checked, work, parts, moves, ignored_by)
         try:
-            self._write_checked(work, parts, ignored_by)
-        except errors.BatchTooLarge:
+            write()
+        except (errors.BatchTooLarge, long_ledgers.LedgerChanged):
             if not any(part.delete for part in parts):
                 raise
-            renames = {
-                f"{entity}:{each.new}": f"{entity}:{each.old}"
-                for entity, records in work.entities.items()
-                for each in records.renames
-            }
-            with long_ledgers.shortened(self._store, parts, renames):
-                self._write_checked(work, parts, ignored_by)
+            long_ledgers.write_shortened(self._store, parts, moves, write)
 
-    def _write_checked(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
+    def _write_checked(
+        self, work: Work, parts: list[Part], moves: list[long_ledgers.Move], ignored_by: list[Consumer]
+    ) -> None:
         updating = [part for part in parts if (part.updates or part.removed) and not part.delete]
 
         def check() -> None:
+            for move in moves:
+                move.require_unchanged()
             leave_out_late_writes(work, [part for part in updating if self._is_disturbed(part.entity)])
 
         bucket = self._store.bucket
-        batch = partial(bucket.checked_batch, check) if updating else bucket.batch
+        batch = partial(bucket.checked_batch, check) if updating or moves else bucket.batch
         while True:  # each round has fewer fields
             with suppress(LateWrites):
                 return self._write_batch(batch(ignored_by=ignored_by), parts)

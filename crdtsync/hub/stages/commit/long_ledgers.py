@@ -1,8 +1,11 @@
-"""Deletes or renames records whose ledgers have too many movements for one batch.
+"""Deletes or renames records whose ledgers have too many movements for one batch, while programs post to them.
 
 Before the batch, the older movements are *set aside* in rows of the hub's state.  For each row the ledger gets one
 movement with their sum, its *carry*, which moves with the record.  Afterwards each row is put back into the ledger that
 has its carry.  Each step is one batch that keeps the level and every id, so a restart can finish from any of them.
+
+No step overwrites a post.  Movements leave and return through `Ledger.revise`, which yields to posts, and the batch
+that renames the record is refused if its ledger has changed since it was read.
 
 The movements must not go ahead of the record.  After a crash, they would pass for late posts to the new key, and be
 forwarded to the record that had it last.
@@ -10,10 +13,10 @@ forwarded to the record that had it last.
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 from crdtsync.hub.kit.batching import chunks
@@ -26,22 +29,86 @@ from crdtsync.hub.store import state
 if TYPE_CHECKING:
     from crdtsync import Ledger
 
-SET_ASIDE = state.ROOT + "set-aside/"  # + entity/id of the carry: [key, its last departure, movements]
+SET_ASIDE = state.ROOT + "set-aside/"  # + entity/id of the carry: [key, its last departure, a `_Step`]
 CARRY = "~hub-carry-"  # begins the id of a carry
 STEP = 1000  # movements in one batch
-VOID = -1.0  # a fold removes a movement of 0 with this time, even without a count
+ATTEMPTS = 20  # at a rename that posts overtake.  Its task then fails, which frees the pipeline until it tries again
+
+_Movement = tuple[int, datetime]  # its amount and time
 
 
-class _Movement(NamedTuple):
-    at: float
-    id: str
-    amount: int
+class LedgerChanged(Exception):
+    """The batch has changed nothing, since it would have deleted a post that it does not move."""
 
 
-def _movements(ledger: Ledger) -> list[_Movement]:
-    """Return those that are not void, oldest first."""
-    found = (_Movement(each["at"].timestamp(), each["id"], each["amount"]) for each in ledger.entries if "id" in each)
-    return sorted(each for each in found if each.amount or each.at != VOID)
+class Move(NamedTuple):
+    """A ledger under a record's old key, and the part that has its entries for the new one."""
+
+    ledger: Ledger
+    part: Part
+    field: str
+
+    def read_entries(self) -> None:
+        self.part.ledgers[self.field] = self.ledger.entries
+
+    def require_unchanged(self) -> None:
+        """Call it under the store's lock, before the batch is applied."""
+        if self.ledger.entries != self.part.ledgers[self.field]:
+            raise LedgerChanged(
+                f"The hub cannot rename {self.ledger.key} while programs keep posting to its ledger {self.field}. "
+                "It tries again. If that keeps failing, pause those programs."
+            )
+
+
+class _Step(NamedTuple):
+    """The movements behind one carry."""
+
+    began: float  # no later than they have left the ledger
+    movements: dict[str, _Movement]  # by id
+
+
+def moves_in(work: Work, parts: list[Part]) -> list[Move]:
+    """Return the ledgers that `parts` move to other keys."""
+    old_names = {
+        (entity, each.new): f"{entity}:{each.old}"
+        for entity, records in work.entities.items()
+        for each in records.renames
+    }
+    return [
+        Move(work.state.bucket.map(old).ledger(field), part, field)
+        for part in parts
+        for field in part.ledgers
+        if (old := old_names.get((part.entity, part.keys[0])))
+    ]
+
+
+def write_shortened(store: state.State, parts: list[Part], moves: list[Move], write: Callable[[], None]) -> None:
+    """Call `write` while the ledgers that `parts` delete have about STEP movements.  Raises LedgerChanged."""
+    records = [(part.entity, part.keys[0]) for part in parts if part.delete]
+    entities = sorted({entity for entity, _ in records})
+    for entity in entities:  # after an interruption, or an id could be set aside twice
+        put_back(store, entity)
+    ledgers = [(entity, key, ledger) for entity, key in records for ledger in _ledgers(store, entity, key)]
+
+    def attempt() -> None:
+        for move in moves:
+            move.read_entries()
+        write()
+
+    try:
+        for entity, key, ledger in ledgers:
+            _set_aside(store, entity, key, ledger, STEP // len(ledgers))
+        for _ in range(ATTEMPTS - 1):
+            with suppress(LedgerChanged):
+                return attempt()
+        attempt()
+    finally:
+        for entity in entities:
+            put_back(store, entity)
+
+
+def _movements(ledger: Ledger) -> dict[str, _Movement]:
+    return {each["id"]: (each["amount"], each["at"]) for each in ledger.entries if "id" in each}
 
 
 def _ledgers(store: state.State, entity: str, key: str) -> list[Ledger]:
@@ -51,18 +118,18 @@ def _ledgers(store: state.State, entity: str, key: str) -> list[Ledger]:
 
 def _set_aside(store: state.State, entity: str, key: str, ledger: Ledger, kept: int) -> None:
     """Leave the latest `kept` movements, and those of the future, which a count may yet give another time."""
-    since, now = last_departure(Work(store), entity, key), store.clock.time()
-    counted = at.timestamp() if (at := ledger.counted_at) else -math.inf
-    movements = [each for each in _movements(ledger) if each.at <= now]
-    for step in chunks(movements[: max(len(movements) - kept, 0)], STEP):
-        carry = CARRY + store.clock.unique_id()
+    since, now, counted = last_departure(Work(store), entity, key), store.clock.time(), ledger.counted_at
+    movements = _movements(ledger)
+    past = sorted((at, id) for id, (_, at) in movements.items() if at.timestamp() <= now)
+    for some in chunks(past[: max(len(past) - kept, 0)], STEP):
+        carry, step = CARRY + store.clock.unique_id(), {id: movements[id] for _, id in some}
+        total = sum(amount for amount, at in step.values() if counted is None or at > counted)
         with store.bucket.batch():
-            store.rows.put(f"{SET_ASIDE}{entity}/{carry}", [key, since, list(map(tuple, step))])
-            ledger.post(carry, sum(each.amount for each in step if each.at > counted), at=step[-1].at)
-            for each in step:
-                ledger.post(each.id, 0, at=VOID)
+            store.rows.put(f"{SET_ASIDE}{entity}/{carry}", [key, since, [now // 1, step]])
+            ledger.post(carry, total, at=some[-1][0])
+            for id, movement in step.items():
+                ledger.revise(id, movement, None)
             require_current_term()
-    ledger.fold(VOID, keep=0)
 
 
 def put_back(store: state.State, entity: str) -> None:
@@ -71,41 +138,48 @@ def put_back(store: state.State, entity: str) -> None:
     Those whose carry is gone, as with a deleted record, are dropped.
     """
     prefix, work = f"{SET_ASIDE}{entity}/", Work(store)
-    by_key: dict[str, dict[str, list[_Movement]]] = defaultdict(dict)
+    by_key: dict[str, dict[str, _Step]] = defaultdict(dict)
     for carry, (key, since, step) in store.rows.items(prefix):
-        by_key[present_key(work, entity, key, since)][carry] = [_Movement(*each) for each in step]
+        by_key[present_key(work, entity, key, since)][carry] = _Step(*step)
     for key, steps in by_key.items():
         for ledger in _ledgers(store, entity, key):
-            amounts = {each.id: each.amount for each in _movements(ledger)}
-            for carry in sorted(steps.keys() & amounts.keys()):
-                with store.bucket.batch():
-                    for each in steps.pop(carry):  # one that was posted again meanwhile has its new amount
-                        ledger.post(each.id, amounts.get(each.id, each.amount), at=each.at)
-                    ledger.post(carry, 0, at=VOID)
-                    store.rows.delete(prefix + carry)
-                    require_current_term()
-            ledger.fold(VOID, keep=0)
+            carries = {id: movement for id, movement in _movements(ledger).items() if id in steps}
+            if carries:
+                _replace_carries(store, ledger, carries, steps)
         store.rows.delete_all(prefix + carry for carry in steps)
 
 
-@contextmanager
-def shortened(store: state.State, parts: list[Part], renames: Mapping[str, str]) -> Iterator[None]:
-    """Leave about STEP movements in the ledgers that `parts` delete, so that the block can write them in one batch.
+def _replace_carries(
+    store: state.State, ledger: Ledger, carries: dict[str, _Movement], steps: dict[str, _Step]
+) -> None:
+    """A carry stays, with the amount 0, until its movements have their times.  So a restart still finds its ledger."""
+    for carry, (total, at) in carries.items():
+        with store.bucket.batch():
+            for id, movement in steps[carry].movements.items():
+                ledger.revise(id, None, movement)
+            ledger.revise(carry, (total, at), (0, at))
+            require_current_term()
+    _restore_times(store, ledger, [steps[carry] for carry in carries])
+    with store.bucket.batch():
+        for carry, (_, at) in carries.items():
+            ledger.revise(carry, (0, at), None)
+        require_current_term()
 
-    `renames` has the old names of records, by their new ones.
-    """
-    records = [(part.entity, part.keys[0]) for part in parts if part.delete]
-    entities = sorted({entity for entity, _ in records})
-    for entity in entities:  # after an interruption, or an id could be set aside twice
-        put_back(store, entity)
-    ledgers = [(entity, key, ledger) for entity, key in records for ledger in _ledgers(store, entity, key)]
-    try:
-        for entity, key, ledger in ledgers:
-            _set_aside(store, entity, key, ledger, STEP // len(ledgers))
-        for part in (each for each in parts if each.ledgers):
-            if old := renames.get(f"{part.entity}:{part.keys[0]}"):
-                part.ledgers = {field: store.bucket.map(old).ledger(field).entries for field in part.ledgers}
-        yield
-    finally:
-        for entity in entities:
-            put_back(store, entity)
+
+def _restore_times(store: state.State, ledger: Ledger, steps: list[_Step]) -> None:
+    """A post without a time keeps that of its movement.  While that was set aside, it has got the present instead."""
+    while True:  # `revise` leaves out those that are posted yet again
+        present = _movements(ledger)
+        redated = [
+            (id, found, (found[0], at))
+            for step in steps
+            for id, (_, at) in step.movements.items()
+            if (found := present.get(id)) and found[1] != at and found[1].timestamp() >= step.began
+        ]
+        if not redated:
+            return
+        for some in chunks(redated, STEP):
+            with store.bucket.batch():
+                for id, found, restored in some:
+                    ledger.revise(id, found, restored)
+                require_current_term()
