@@ -5,7 +5,7 @@
 - `resources`: the store, its background threads and the TLS identity.
 - `local` and `operations`: the write path, and the checks of whether the node may be read or written.
   `receipts` replicates request ids with their writes. `locks` and `watches` decide the conditions of a batch.
-  `validators` lets a hub refuse a write to its records.
+  `validators` lets a hub refuse a write to its records, and `call_notes` lets a hub on another node take one back.
 - `bucket`: the backend of the handles. `listings`, `large_reads`, `chunked_read` and `bulk_reads` read without blocking
   writers.
 - `notifier`, `sessions`, `watcher`, `consumers`, `consumer_lags`, `changes`: notifications, tokens and the change feed.

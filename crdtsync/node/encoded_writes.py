@@ -46,7 +46,7 @@ def write_undecoded(
             local.runner(bucket).check_state()
         except CrdtsyncError as error:
             raise local.refused(error) from None
-        if has_run := txn.run_encoded(backend, registers, records):
+        if has_run := bucket not in local.validators.noted and txn.run_encoded(backend, registers, records):
             local.runner(bucket).validate(txn)
             check()
             ignoring.prepare(txn)

@@ -52,13 +52,13 @@ class OperationRunner(VerbRunner):
     def run_alone(self, verb: Verb, place: Place, argument: Any, txn: StoreTxn) -> None:
         """Run the only operation of `txn`."""
         self.run(verb, place, argument, txn)
-        if self._local.validators.by_bucket:
+        if self._local.validators.is_active:
             self.validate(txn)
 
-    def validate(self, txn: StoreTxn) -> None:
-        """Raise unless a hub on this node accepts what a program's transaction has written to its records."""
+    def validate(self, txn: StoreTxn, operations: list[Operation] | None = None) -> None:
+        """Raise if a hub on this node refuses what a program has written to its records. Without a hub, note it."""
         try:
-            self._local.validators.check(self.name, txn)
+            self._local.validators.check(self.name, txn, operations or [])
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
 
@@ -69,13 +69,15 @@ class OperationRunner(VerbRunner):
         try:
             self.check_state()
             self._is_conditional = False
-            first = txn.run_page(operations) if len(operations) >= PAGE_FROM else 0
+            # No note can follow a page.
+            is_page = len(operations) >= PAGE_FROM and not self._local.validators.would_note(self.name, operations)
+            first = txn.run_page(operations) if is_page else 0
             txn.result = self._run_each(txn, operations, first)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
         # A record that is deleted in steps is incomplete between them.
-        if self._local.validators.by_bucket and txn.keys and operations[0][0] is not DELETE_STEP:
-            self.validate(txn)
+        if self._local.validators.is_active and txn.keys and operations[0][0] is not DELETE_STEP:
+            self.validate(txn, operations)
         if self._is_conditional:
             named = {values.load(argument) for verb, _, argument in operations if verb.run is conditions.at_node}
             self._local.locks.overtake(self.name, txn.keys, named)

@@ -372,7 +372,7 @@ def write(database: Database, work: Callable[[Transaction], T]) -> T:
             result = work(transaction)
             is_divisible = transaction.has_only_a_large_script()
             transaction.finish()
-            if local.validators.by_bucket:
+            if local.validators.is_active:
                 local.runner(database.name).validate(txn)
             if transaction.is_conditional:
                 local.locks.overtake(database.name, txn.keys)

@@ -17,6 +17,8 @@ from crdtsync.support.abbreviations import ENDING, abbreviated, row_of_whole_nam
 HUB_PREFIX = "~hub/"
 HUB_ENTITIES = HUB_PREFIX + "links/"  # + entity: a register for each that the hub has or had
 HUB_RACES = HUB_PREFIX + "races/"  # see datatypes/races.py
+HUB_CALLS = HUB_PREFIX + "calls/"  # see node/call_notes.py
+HUB_CHECKED_ROW = HUB_PREFIX.encode() + b"checked\0l"  # the entities whose records a write can make invalid
 HUB_FORMAT_ROW = HUB_PREFIX.encode() + b"format\0l"  # a bucket with a hub's records has it
 HUB_RECORD_STATES = (
     HUB_PREFIX.encode() + b"e/",

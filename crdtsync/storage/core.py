@@ -73,6 +73,8 @@ class Core:
         self.deletions = DeletionLog(config.feed_retention, config.feed_bytes_max)
 
         self.on_change: list[Listener] = []
+        # Called under the lock when a live bucket has got others' rows. Unlike a listener, it costs a write nothing.
+        self.after_join: Callable[[Bucket], None] = lambda bucket: None
         self.counters: Counter[str] = Counter()
         self.errors = ErrorCounter(self.counters, lambda: self.node)
         self.appended = Signal()

@@ -78,6 +78,7 @@ class Cause(Struct):
     transactions: dict[tuple[str, str], None] = {}  # (system, transaction or "") of all edits, in order
     traces: list[str] = []  # the contexts of the traced events
     stored_at: float = 0  # when a service last wrote to the map, if that is known
+    may_have_calls: bool = False  # even if the map is as the hub wrote it; see `stages/merge/calls.py`
     has_races: bool = False  # see `stages/merge/races.py`
     resolved: list[str] = []  # fields that a person has just decided
     # A record is merged once for a page.  These give each event and each movement its own entry in the change log.

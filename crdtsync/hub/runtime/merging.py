@@ -29,6 +29,7 @@ from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.stages.merge.calls import keys_with_calls, notes_of_calls
 from crdtsync.hub.stages.merge.races import RACES, notes_of
 from crdtsync.hub.stages.merge.repeats import contested_counters
 from crdtsync.hub.stages.merge.service_edits import races_in
@@ -143,6 +144,7 @@ def _merge_next_writes(pipeline: Pipeline, follower: MapFollower, worker: Worker
             follower.unmerged.clear()
     if batch.snapshot_end:  # a snapshot reports no deletions
         written |= dict.fromkeys(_deleted_maps(pipeline.state, entity), 0)
+        written = dict.fromkeys(keys_with_calls(pipeline.state, entity), 0.0) | written
     _merge(pipeline, entity, _in_this_partition(pipeline, entity, written), all_fields=False)
     if pipeline.merging:
         consumer.commit()
@@ -159,15 +161,15 @@ def _is_last_page(consumer: Consumer, batch: ChangeBatch) -> bool:
 
 
 def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
-    """The maps in a batch that are not as the hub wrote them."""
-    changes = {}
+    """The maps in a batch that are not as the hub wrote them, or whose calls have cancelled out and left notes."""
+    changes, is_checked = {}, entity in store.rows.get(state.CHECKED, ())
     for change in batch:
         if (key := store.names.whole_name(change.key)[len(entity) + 1 :]) and change.type == "map":
             changes[key] = change
     return {
         key: change.time_ms / 1000 if change.time_ms and change.time_exact else 0
         for (key, change), merged in zip(changes.items(), load_published(store, entity, changes), strict=True)
-        if merged.values != (change.value or {})
+        if merged.values != (change.value or {}) or (is_checked and notes_of_calls(store, f"{entity}:{key}"))
     }
 
 
@@ -215,7 +217,7 @@ def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool
     try:
         with pipeline.work() as work:
             for record in work.records(entity, list(keys)):
-                record.cause.stored_at = keys[record.key]
+                record.cause.stored_at, record.cause.may_have_calls = keys[record.key], not all_fields
                 record.touch(None if all_fields else ())
     except REFUSED as error:
         if len(keys) == 1:

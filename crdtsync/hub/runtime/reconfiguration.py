@@ -157,6 +157,9 @@ def publish(pipeline: Pipeline) -> None:
     }
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
+    checked = sorted(entity for entity, merger in pipeline.mergers.items() if merger.write_checks.checks_calls)
+    if checked != rows.get(state.CHECKED, []) and not pipeline.state.is_sites_copy:
+        rows.put(state.CHECKED, checked)
     published = {"entities": _published_entities(config), "systems": systems, "flows": flows}
     if config.partition is None and (risky := [message for _, message in risks(config.whole)]):
         published["risks"] = risky

@@ -40,6 +40,7 @@ PARTITION_BUCKETS = "~partition-"  # as in membership/placement.py: a node holds
 ROOT = "~hub/"
 FORMAT_KEY = ROOT + "format"
 CONFIG = ROOT + "config"  # entities, systems and flows without their settings, for operators' tools
+CHECKED = ROOT + "checked"  # the entities whose records a write can make invalid; see `node/validators.py`
 KEY_CHECK = ROOT + "key"  # a known text, sealed with the key for personal data
 ENTITIES = ROOT + "e/"  # + entity/: the merged states and the links of its records
 LINKS = ROOT + "links/"  # + entity: a `LinkInfo` for each link that it has ever had, by the prefix of its rows

@@ -213,6 +213,8 @@ class DeltaApplier:
                 if joined.skewed or joined.conflicts:
                     applied.conflicts += self.report(bucket, joined)
             self.races.write(bucket, raced)
+            if bucket.state == LIVE:
+                core.after_join(bucket)
         return applied
 
     def preview(self, bucket: Bucket, incoming: Entries, strict: bool = False) -> Joined:

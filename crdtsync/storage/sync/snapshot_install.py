@@ -409,6 +409,7 @@ class SnapshotInstaller:
     def _swap(self, hidden: Bucket, replaced: int) -> None:
         data = payload(record_types.ADOPT, hidden.number, replaced)
         self._core.wal.record(data, lambda: self._catalog.swap(hidden.number, replaced))
+        self._core.after_join(hidden)
 
     def _announce(self, bucket: Bucket, before: Clock) -> None:
         """Notify the listeners, slice by slice, of all rows that the old version vector does not cover."""

@@ -24,6 +24,7 @@ One node at a time merges, so nodes never fight over a field.
 | `service_edits`       | finds the edits that services have made through the store's API     |
 | `races`               | those of them that were concurrent with the hub's own write         |
 | `write_checks`        | whether they are valid, at the call and at the merge                |
+| `calls`               | separates the valid calls from the invalid ones                     |
 | `remote_edits`        | finds the edits that other nodes have read                          |
 | `copied_totals`       | counts a new row once if restored nodes have each read it           |
 | `reinserted_rows`     | corrects counters where a deletion meets a branch's reinsertion     |

@@ -19,6 +19,7 @@ from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.cascades import note_unseen_row
 from crdtsync.hub.recovery.undated import UndatedEdits
 from crdtsync.hub.spec import COPIES, POLICIES, STORE, HubConfig
+from crdtsync.hub.stages.merge.calls import Call, take_calls
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.contested_deletions import ContestedDeletions
@@ -114,7 +115,7 @@ class Merger:
         merged, records = record.merged, work.entity(record.entity)
         if is_parking_key(record.key) or (record.cause.movements and self._merge_movements(work, record)):
             return
-        stored = records.map_of(record.key) | record.unwritten
+        stored, calls = self._read_map(work, record)
         if merged.erased:
             record.delete = bool(stored)
             if any(work.link(record, route.link_prefix).unmerged for route in self._routes):
@@ -131,7 +132,7 @@ class Merger:
             log.warning("%s was deleted after a write through the API, so the hub takes that write back", record.name)
         elif record.cause.has_races or not equal_fields(stored, before):
             stored = comparable(stored, before)
-            self._service_edits.note(record, editors, stored)
+            self._service_edits.note(record, editors, stored, calls)
         else:
             stored = dict(before)  # which tells JSON's true from 1
         is_undecided = held_rows.list_if_undecided(record, self._routes)
@@ -167,6 +168,13 @@ class Merger:
             merged.former = None
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
+
+    def _read_map(self, work: Work, record: Record) -> tuple[dict[str, Any], list[Call]]:
+        """Return the record's map, and the noted calls by which programs have changed it."""
+        stored, calls = work.entity(record.entity).map_of(record.key), list[Call]()
+        if record.cause.may_have_calls or not equal_fields(stored | record.unwritten, record.merged.values):
+            stored, calls = take_calls(work, record.entity, record.key, stored)
+        return stored | record.unwritten, calls
 
     def _merge_rows(self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any]) -> None:
         """Merge the edits, unless the systems' rows are different things under one key."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from operator import attrgetter
 from typing import Any
@@ -20,6 +21,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.stages.merge.calls import Call, Replay, Values
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Policies
@@ -35,8 +37,6 @@ UNKNOWN_CHANGE = (
     "A program has written this value without knowing of another system's change, so the hub cannot tell what it has "
     "changed. The record has all changes but the program's. Give the value that includes it."
 )
-
-Values = dict[str, Any]  # by field
 
 
 def races_in(note: Note) -> list[Race]:
@@ -70,7 +70,7 @@ class ServiceEdits:
     def __init__(self, fields: Fields, policies: Policies, conflicts: Conflicts, checks: WriteChecks) -> None:
         self._fields, self._policies, self._conflicts, self._checks = fields, policies, conflicts, checks
 
-    def note(self, record: Record, editors: list[Editor], stored: Values) -> None:
+    def note(self, record: Record, editors: list[Editor], stored: Values, calls: list[Call]) -> None:
         """Turn the differences between a record and its `stored` map into edits of the store."""
         merged, when = record.merged, record.cause.stored_at or record.clock.time()
         notes = notes_of(self._conflicts.store, record.name) if merged.exists else ()
@@ -81,11 +81,10 @@ class ServiceEdits:
         split = {race.field for race in races if self._has_two_types(record, race.field, stored)}
         changes = self._checks.changes(stored | {name: merged.values.get(name) for name in split}, merged.values)
         races = self._new_races(record, races)
-        accepted = self._accepted(record, races, changes or {})
-        given, edits = accepted or (Values(), Values())
-        if changes is None:
+        given, edits = self._accepted(record, races, changes or {}, calls if changes is not None else [])
+        if changes is None or edits is None:
             edits = self._deletion(merged, stored)
-        elif accepted and not merged.exists:
+        elif (edits or not changes) and not merged.exists:
             edits[EXISTS] = True
         raced = self._take_races(record, races, given)
         for name, value in edits.items():
@@ -180,18 +179,30 @@ class ServiceEdits:
         had_values = any(value is not None and name not in kept for name, value in merged.values.items())
         return {EXISTS: False} if merged.exists and had_values else {}
 
-    def _accepted(self, record: Record, races: list[Race], changes: Values) -> tuple[Values, Values] | None:
-        """Return the values of the races and of the map's changes, typed and sealed; or None if it has refused them.
+    def _accepted(
+        self, record: Record, races: list[Race], changes: Values, calls: list[Call]
+    ) -> tuple[Values, Values | None]:
+        """Return the valid values of the races and of the map's changes, typed and sealed.  None is a deletion.
 
-        They stand or fall together, since one write may have fields in both.
+        They are checked together, since one call may have fields in both.
         """
         given = self._values_of(record.merged, races)
-        try:
+        with suppress(Invalid, ValueError):
             self._checks.check(given | changes, record.merged.values)
             return self._stored_forms(record, given), self._stored_forms(record, changes)
-        except (Invalid, ValueError) as error:
-            self._refuse(record, given | changes, races, error)
-            return None
+        replay = Replay(record.merged.values, self._fields.ledgers, partial(self._check, record))
+        replay.run(calls, given | changes)
+        if replay.error is not None:
+            self._refuse(record, replay.refused, races, replay.error)
+        if replay.is_deleted:
+            return {}, None
+        kept = self._stored_forms(record, replay.kept)
+        in_map = {name: value for name, value in kept.items() if name in changes or name not in given}
+        return {name: kept[name] for name in given if name in kept}, in_map
+
+    def _check(self, record: Record, changes: Values) -> None:
+        self._checks.check(changes, record.merged.values)
+        self._stored_forms(record, changes)
 
     def _stored_forms(self, record: Record, values: Values) -> Values:
         held = record.merged.values

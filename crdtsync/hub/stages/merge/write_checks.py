@@ -1,7 +1,7 @@
-"""Decides whether a program's changes to a record are valid.  They are accepted or refused together.
+"""Decides whether a program's changes to a record are valid.
 
 A node that runs the hub asks before it commits a write, so the call fails and no other write is touched.  Any other
-node does not know the rules.  The merge checks that node's changes together, since it cannot tell its writes apart.
+node does not know the rules.  The merge checks the record then, and `calls.py` finds the invalid calls.
 """
 
 from __future__ import annotations

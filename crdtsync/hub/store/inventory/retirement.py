@@ -18,6 +18,7 @@ def is_retired(store: State) -> bool:
 def retire(store: State) -> None:
     if not is_retired(store):
         store.rows.put(RETIRED, store.clock.time())
+    store.rows.delete(state.CHECKED)  # or the nodes would go on noting calls that no hub reads
     store.node.sync()
 
 
