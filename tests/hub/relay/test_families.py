@@ -16,7 +16,8 @@ NOT_LISTED = {
         invited/revoked-grants/""",
     "only the office uses them": """found/ held-levels/ duplicate-answers/ lost/ concurrent/ policies/ converted/
         departures/ shared/ copies/heads/ copies/pages/ counter-log/compared counter-log/noted/ invited/former/
-        inventory/file seen-tables/ alerts/early alerts/causes/ alerts/given-up/ counter-log/accepted/ set-aside/""",
+        inventory/file seen-tables/ alerts/early alerts/causes/ alerts/given-up/ counter-log/accepted/ set-aside/
+        checked""",
     "each side has its own": """cursors/ log-places/ flow-starts/ changes-from/ forced/ unnoted/ sent/ drawn/
         privacy/ emptied-counters/""",
     "a site has no partitions": "partitions/ dispatched/ unread/",
