@@ -30,6 +30,7 @@ from crdtsync.hub.operations.sides import Difference, Records, Side, StoredRows
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.rows import unechoed_updates
@@ -129,6 +130,7 @@ class Comparison:
         self.keyless = 0  # of them, those without a readable key
         self.waiting: set[str] = set()  # the keys of the records with a stock level that has yet to be judged
         self.disputed: dict[str, list[Difference]] = {}  # by key, what differs only under an open conflict
+        self.unmerged: dict[str, str | None] = {}  # by key, the last edit that a record has of a link with later ones
         self.unjudged = 0  # rows and records that were passed over, since their keys were being changed
         self.confirmed: set[str] = set()  # the keys of the records that were not listed, and that a second look found
         self._omissions = Omissions(store, side, connector, vouched)
@@ -185,7 +187,7 @@ class Comparison:
         return self._compare(records, self.side.stored_rows(self._store, [key for key, _ in records]), None)[0]
 
     def _compare(self, records: Records, rows: StoredRows, omissions: Omissions | None) -> tuple[list[Mismatch], bool]:
-        """Also return whether any record has an unsent edit, differs under a conflict or lacks a field."""
+        """Also return whether any has an unsent or unmerged edit, differs under a conflict or lacks a field."""
         side, found, has_doubts = self.side, [], False
         for key, _ in records if self._unsent else ():
             self._unsent.pop(key, None)
@@ -205,8 +207,14 @@ class Comparison:
                 self.disputed[key], has_doubts = disputed, True
             if unsent := side.unsent_edits(self._store, key, event, merged, link):
                 self._unsent[key], has_doubts = unsent, True
+            has_doubts |= self._note_unmerged(key, merged, link)
             has_doubts |= omissions is not None and omissions.note(key, event, merged, link)
         return found, has_doubts
+
+    def _note_unmerged(self, key: str, merged: Merged, link: Link) -> bool:
+        if is_unmerged := not is_merged(merged, self.side.flow.link, link):
+            self.unmerged[key] = merged.inputs.get(self.side.flow.link)
+        return is_unmerged
 
     def standings(self, mismatches: list[Mismatch], *, takes_unknown: bool = False) -> list[Standing]:
         """Return for each whether its difference counts.  A source's unknown row does if it `takes_unknown`."""
@@ -360,9 +368,12 @@ class Comparison:
     def expected(self, keys: list[str]) -> list[Mismatch]:
         """Return a mismatch for each unlisted record that the system should have had all through the pass."""
         side, keys = self.side, self.side.existing(self._store, keys)
+        states = list(zip(keys, side.states(self._store, keys), strict=True))
+        for key, (merged, link) in states:
+            self._all_agreed &= not self._note_unmerged(key, merged, link)
         missing = [
             Mismatch(key, None, [Difference("missing")], merged, link)
-            for key, (merged, link) in zip(keys, side.states(self._store, keys), strict=True)
+            for key, (merged, link) in states
             if (link.exists if merged.is_held else side.expects(merged, link))
             if not self._is_window or is_recent_and_open(side.flow, link, self.started)
         ]

@@ -20,7 +20,7 @@ from crdtsync.hub.relay.rows import Exchange, owner_key
 from crdtsync.hub.rules.ids.recorded import record_keys
 from crdtsync.hub.rules.subsets.graph import Name, Sites
 from crdtsync.hub.store import sites, state
-from crdtsync.hub.store.logs import undo_log
+from crdtsync.hub.store.logs import merge_requests, undo_log
 from crdtsync.hub.store.logs.boundaries import OPEN, OPEN_UNMERGED, OpenSpan, Stamp
 from crdtsync.hub.store.sites import Site
 from crdtsync.hub.store.state import State
@@ -29,7 +29,8 @@ from crdtsync.hub.tasks.steps import Signal
 SERVED = sites.ROOT + "served/"  # + name: the system whose rows the site's buckets have
 RECORDS_AT_ONCE, LINKS_AT_ONCE = 2000, 5000
 # A new site starts its hub with the file, and a site takes an undo's outcome to mean that it has the undo's records.
-AFTER_RECORDS = (sites.FILE, undo_log.OUTCOMES)
+# The same holds for the answer to its request, and the records that have its edits.
+AFTER_RECORDS = (sites.FILE, undo_log.OUTCOMES, merge_requests.REQUESTS)
 # A site that was a member has these positions in the hub's own change log, which says nothing about the site's.
 OF_CHANGE_LOG = (state.CURSORS, state.LOG_PLACES, state.CHANGES, state.SEGMENTS, state.ENTITIES)
 CONSUMER = "relay"

@@ -100,6 +100,11 @@ def save(store: State, site: Site) -> None:
     store.node.sync()
 
 
+def refusal(store: State, system: str) -> str:
+    """Return why the office has refused one of a site's changes, or "" if it has taken all."""
+    return next((str(reason) for _, reason in store.rows.items(f"{REFUSED}{system}/")), "")
+
+
 def office_nodes(store: State) -> list[str]:
     return [node for node, _ in store.rows.items(OFFICE)]
 

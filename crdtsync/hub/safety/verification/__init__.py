@@ -6,6 +6,7 @@ the background within a budget.  After a gap, `recovery/rounds.py` has one run a
 - A difference counts only if no change in flight can explain it.
 - What a system that the hub reads has is an edit that was missed.  Any other system is written to again.
 - A record that has vanished from a system counts as deleted only after a second look, and only in small numbers.
+- An edit that the node that merges has passed over, although it has caught up, is handed to it again.
 - What no repair can cure is drift, such as an edit that cannot be sent to the system.
 - Many deletions, and whatever a restore has reverted, wait for a person.
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from crdtsync.hub.connector import Connector, Write
-from crdtsync.hub.operations.comparison import Comparison, Mismatch
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch
 from crdtsync.hub.operations.listing import Known, Listed
+from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
@@ -109,7 +110,7 @@ class Pass:
         return self._flow.repair and not self._obstacle(mismatch)
 
     def _overdue(self, mismatches: list[Mismatch], delivered_until: float) -> Steps[list[Mismatch]]:
-        """Return those that no change on its way to the system, or from there to the node that merges, can explain."""
+        """Return those that no change on its way to the system can explain.  `_judge_unmerged` has the other way."""
         old = [each for each in mismatches if not _may_be_under_way(each, delivered_until)]
         old = [each for each in old if is_merged(each.merged, self._flow.link, each.link)]
         if not old or (late := self._job.late) is None:
@@ -123,6 +124,36 @@ class Pass:
             if (merged.version, merged.exists) == (each.merged.version, each.merged.exists)
             if not late.was_written(each.key)
         ]
+
+    def _judge_unmerged(self) -> Steps[None]:
+        """Have the edits merged again that the node that merges has passed over.  If that fails, they are drift."""
+        if not self._comparison.unmerged:
+            return
+        if not (yield from self._timing.await_merges(self._job.pipeline)):
+            self.tally.is_incomplete = True
+            return
+        left = lost = yield from self._still_unmerged(self._comparison.unmerged)
+        if lost and self._flow.repair:
+            self.repairs.merge_again(lost)
+            yield from self._timing.await_merges(self._job.pipeline)
+            left = yield from self._still_unmerged(lost)
+        self.tally.add_repaired(len(lost) - len(left))
+        for key, is_erased in left.items():
+            self.tally.add_unmerged(key, self._flow.system, is_erased=is_erased)
+
+    def _still_unmerged(self, keys: Iterable[str]) -> Steps[dict[str, bool]]:
+        """Return the keys whose records have taken no edit since they were compared, each with whether it is erased.
+
+        Any edit will do, since a product that sells all the time always has one more on its way.
+        """
+        name, taken, found = self._flow.link, self._comparison.unmerged, {}
+        for some in chunks(keys, KEYS_AT_ONCE):
+            for key, (merged, link) in zip(some, self._side.states(self._job.pipeline.state, some), strict=True):
+                is_postponed = merged.is_held or self._side.route.link_prefix in merged.stand_ins
+                if merged.inputs.get(name) == taken[key] and not (is_merged(merged, name, link) or is_postponed):
+                    found[key] = merged.erased
+            yield from self._rest(asked_system=False)
+        return found
 
     def _deliver_again(self, mismatches: list[Mismatch]) -> None:
         """The system lacks the hub's state of these records.  They are drift until another pass shows otherwise."""

@@ -79,6 +79,16 @@ class Repairs:
                 deliver_again(self._pipeline.state, writer.flow.name, some)
                 self.has_queued = True
 
+    def merge_again(self, keys: Iterable[str]) -> None:
+        """Merge the records.  A node that does not merge stores their links anew, so that the other one finds them."""
+        route = self._side.route
+        for some in chunks(keys, RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                for record in work.records(route.flow.entity, some):
+                    if work.link(record, route.link_prefix).unmerged:
+                        record.dirty[route.link_prefix] = route.rules
+                        record.touch(None)
+
     def note_absence(self, keys: Iterable[str]) -> None:
         """Mark missing rows.  An update would bring one back before a person's answer, and a deletion hit another."""
         route = self._side.route

@@ -70,6 +70,7 @@ class SourcePass(Pass):
         self._job.pipeline.follow_renames()
         yield from self._judge_listed()
         yield from self._judge_absent()
+        yield from self._judge_unmerged()
 
     def _may_repair(self, mismatch: Mismatch) -> bool:
         return (self._flow.repair or self._questions.answer != "") and not self._obstacle(mismatch)

@@ -9,6 +9,7 @@ from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.sides import Difference
 
 HAS_LETTER = "It has a dead letter."
+UNMERGED = "has an edit in {system} that the hub has not merged. See the log of the node that merges."
 DESCRIPTIONS = {
     "missing": "is missing.",
     "extra": "should not be there, or is unknown to the hub.",
@@ -33,6 +34,7 @@ class Tally:
     other_example: str = ""
     reload_pause: float = 0
     orphans: Sequence[str] = ()
+    is_incomplete: bool = False  # edits wait for the node that merges, so the next pass must not be put off
 
     def add_drift(self, number: int, example: str) -> None:
         self.different += number
@@ -45,9 +47,15 @@ class Tally:
 
     def add_drifted(self, mismatch: Mismatch, obstacle: str) -> None:
         """`obstacle` is why it cannot be repaired, if that is known."""
-        name = "a record that was forgotten" if mismatch.merged.erased else f"{self.entity}:{mismatch.key}"
+        name = self._name(mismatch.key, is_erased=mismatch.merged.erased)
         what = [DESCRIPTIONS[each.kind].format(each) for each in mismatch.differences[:1]]
         self.add_drift(1, " ".join([name, *what, obstacle]).strip())
+
+    def add_unmerged(self, key: str, system: str, *, is_erased: bool) -> None:
+        self.add_drift(1, f"{self._name(key, is_erased=is_erased)} {UNMERGED.format(system=system)}")
+
+    def _name(self, key: str, *, is_erased: bool) -> str:
+        return "a record that was forgotten" if is_erased else f"{self.entity}:{key}"
 
     def add_incurable(self, key: str, difference: Difference) -> None:
         what = DESCRIPTIONS[difference.kind].format(difference)

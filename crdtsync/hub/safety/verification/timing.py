@@ -8,13 +8,17 @@ from collections.abc import Callable
 from crdtsync.hub.operations.reading import backlog
 from crdtsync.hub.safety.verification.late_changes import LateChanges
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.delivery import Delivery
-from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store import sites
+from crdtsync.hub.store.logs import merge_requests, queues
 from crdtsync.hub.tasks.budget import Pace
 from crdtsync.hub.tasks.steps import Steps
+
+MERGE_WAIT_MAX = 30.0  # s for the node that merges, whose hub may be stopped or have a backlog
 
 
 class Timing:
@@ -86,6 +90,25 @@ class Timing:
         if self._pace:
             self._pace.leave_out(self._worker.clock.monotonic() - began)
         return has_delivered
+
+    def await_merges(self, pipeline: Pipeline) -> Steps[bool]:
+        """Return whether the node that merges has dealt with all edits that were read from the system until now.
+
+        It has not while the office refuses any of them, which the status reports like a node that is out of reach.
+        """
+        store, system, began = pipeline.state, self._flow.system, self._worker.clock.monotonic()
+        if not pipeline.follows_links:
+            return pipeline.merging
+        if not merge_requests.renew(store.rows, system):  # the answer to an earlier one says nothing about later edits
+            return False
+        while merge_requests.is_open(store.rows, system):
+            if pipeline.is_cut_off() or self._worker.clock.monotonic() > began + MERGE_WAIT_MAX:
+                break
+            yield WAKE / 10
+            self.go_on()
+        if self._pace:
+            self._pace.leave_out(self._worker.clock.monotonic() - began)
+        return not (merge_requests.is_open(store.rows, system) or sites.refusal(store, system))
 
     def delivered_until(self) -> float:
         """The time before which all changes have been delivered to the system."""

@@ -285,7 +285,8 @@ class Verifier:
             current.retry_refused_writes()
             to_confirm = round.needs_confirmation(current) and question is None
             schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, was_confirmation=round.is_confirmation())
-            self._choose_pause(schedule, is_clean=not (is_urgent or to_confirm or question or current.tally.different))
+            has_findings = question or current.tally.different or current.tally.is_incomplete
+            self._choose_pause(schedule, is_clean=not (is_urgent or to_confirm or has_findings))
             self._finish(round, current.tally, question)
         except Abandoned:
             self.worker.disconnect()  # it may be in the middle of a scan

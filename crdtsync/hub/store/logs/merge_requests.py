@@ -15,9 +15,13 @@ REQUESTS = state.ROOT + "merge-requests/"  # + system
 ANSWERED = state.ROOT + "merge-requests-answered"  # a hub of 0.7.0 makes requests only if it finds this
 
 
+def is_open(rows: Rows, system: str) -> bool:
+    return rows.get(REQUESTS + system) is not None
+
+
 def renew(rows: Rows, system: str) -> bool:
     """Make a request unless the system's last one is still open.  Returns whether it has made one."""
-    if is_answered := rows.get(REQUESTS + system) is None:
+    if is_answered := not is_open(rows, system):
         rows.put(REQUESTS + system, True)
     return is_answered
 
