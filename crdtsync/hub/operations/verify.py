@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 
 from crdtsync.hub.config import derived
 from crdtsync.hub.operations import health, totals
@@ -10,12 +11,15 @@ from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import Row, wait_until
-from crdtsync.hub.operations.undecided import Undecided
+from crdtsync.hub.records import duplicates
+from crdtsync.hub.records.flow_conflicts import is_about_flow
 from crdtsync.hub.spec import QUERY
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.support.threads import ThreadPool
+
+UNCOMPARED: Row = dict.fromkeys(("last", "age", "records", "agreed")) | {"drift": 0, "foreign": 0, "repaired": 0}
 
 
 def verify(store: State, name: str = "", *, wait: float = 600) -> list[Row]:
@@ -23,6 +27,7 @@ def verify(store: State, name: str = "", *, wait: float = 600) -> list[Row]:
 
     Returns for each flow its `verification` as the status has it, with `flow`, and with `done`: whether the hub has got
     through it within `wait` seconds.  `repaired` counts only since the request.  Partitions are verified side by side.
+    A flow for which anything waits for a person is never `verified`, and is listed even if it cannot be verified.
     """
     hub = describe(store)
     with ThreadPool(max(hub.partition_count, 1), "verify") as pool:
@@ -57,15 +62,31 @@ def verify_own(store: State, name: str, *, wait: float) -> list[Row]:
 
     wait_until(store.clock, lambda: all(map(is_done, flows)), store.clock.monotonic() + wait)
     done = {flow.name: is_done(flow) for flow in flows}
-    undecided = Undecided(hub)
-    for _, conflict in store.rows.items(state.OPEN_CONFLICTS):
-        undecided.add(conflict)
-    return [
-        {"flow": flow.name, "done": done[flow.name], **undecided.marked(row, flow.entity, flow.system)}
-        | {"repaired": row["repaired"] - before[flow.name].repaired}
+    rows = {
+        flow.name: {"done": done[flow.name], **row, "repaired": row["repaired"] - before[flow.name].repaired}
         for flow in flows
         if (row := health.verification_of(store, hub, flow)) is not None
-    ]
+    }
+    for flow, advice in _questions(store, _flows_named(hub, name)):
+        row = rows.setdefault(health.verified_flow(hub, flow).name, {"done": True, **UNCOMPARED})
+        if row.get("state", "verified") == "verified":
+            row |= {"state": "decision", "detail": advice}
+    return [{"flow": flow, **row} for flow, row in rows.items()]
+
+
+def _questions(store: State, flows: list[FlowInfo]) -> Iterator[tuple[FlowInfo, str]]:
+    """Yield the flows for which something waits for a person, each with the next step."""
+    by_entity, by_flow = dict[str, str](), dict[str, str]()  # the name of a system may stand for its flows
+    for id, conflict in store.rows.items(state.OPEN_CONFLICTS):
+        if is_about_flow(conflict) and conflict["kind"] != duplicates.KIND:
+            by_flow[conflict["flow"]] = id
+        else:
+            by_entity[conflict["entity"]] = id
+    for flow in flows:
+        if asked := by_flow.get(flow.name) or by_flow.get(flow.system) or by_entity.get(flow.entity):
+            yield flow, f"See: crdtsync hub conflicts show {asked}"
+        elif refusal := sites.refusal(store, flow.system):
+            yield flow, refusal
 
 
 def _flows_named(hub: Description, name: str) -> list[FlowInfo]:
