@@ -41,7 +41,7 @@ from crdtsync.hub.rules.privacy.screen import Withheld
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.stages.gate import cascades
 from crdtsync.hub.stages.partitions.layout import part_in
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
@@ -49,6 +49,7 @@ from crdtsync.hub.store.state import State
 MAX_DELETES = 100
 CONFLICTS = "See `crdtsync hub conflicts list`."
 DECIDE = f"The hub asks what to do in a conflict. {CONFLICTS}"
+AT_INVITED_SITE = "To have that invited site compare its rows and count the differences: crdtsync hub verify {flow}"
 TOLERATED: dict[Standing, str] = {
     "foreign": "Rows that are not the hub's are listed, but are no drift.",
     "unknown": "Rows that are not the hub's are listed, but are no drift.",
@@ -125,8 +126,11 @@ class Reconciler:
         return found
 
     def _reaches(self, side: Side, outcome: Outcome) -> bool:
-        if not reaches(self._config, side.flow.system, self._store):
-            outcome.row["skipped"] = f"{elsewhere(self._config, side.flow.system)} Compare it with the store there."
+        system = side.flow.system
+        if not reaches(self._config, system, self._store):
+            is_invited = any(site.system == system for site in sites.load_all(self._store).values())
+            advice = AT_INVITED_SITE.format(flow=side.flow.name) if is_invited else "Compare it with the store there."
+            outcome.row["skipped"] = f"{elsewhere(self._config, system)} {advice}"
         return not outcome.row["skipped"]
 
     @contextmanager

@@ -15,6 +15,7 @@ from crdtsync.hub.tasks.lifecycle.alerts import Alert
 from crdtsync.hub.tasks.lifecycle.phases import Phase
 
 AWAY = ("silent", "stopped", "expected")  # the states of a site whose systems nobody runs
+COMPARE_TABLES = "To find them all, compare the site's table with the office's."  # `reconcile` cannot read it
 REACH_OFFICE = "Repair the network link to the office, or have its node started. This site can work meanwhile."
 
 
@@ -53,6 +54,10 @@ def add_sites(store: State, hub: Description, beats: dict[str, Row], found: Row)
 
     offices = registry.office_nodes(store) if entries else ()
     found["alerts"] = [alert for alert in found["alerts"] if not is_explained(alert)]
+    of_sites = {each.system for each in entries.values()}
+    for alert in found["alerts"]:
+        if alert["condition"] == alerts.DRIFT.name and alert["system"] in of_sites:
+            alert["remedy"] = COMPARE_TABLES
     found["alerts"] += [_warning(site, is_office=name in offices).as_row() for name, site in away.items()]
     members = (name for name, each in entries.items() if each.state == "joined" and name in beats)
     holding_all = [_holds_all(name, entries[name].system) for name in members if not beats[name].get("is_edge")]

@@ -39,7 +39,10 @@ MAY_BE_A_MISTAKE = (
     "Such deletions are often a mistake, like a DELETE without WHERE or a cascade that nobody intended, and following "
     "them would delete the rows in the other systems too."
 )
-LISTING = "To list all of them, run `crdtsync hub reconcile FILE {flow} --limit 0`."
+LISTING = (
+    "To find all of them at an invited site, compare its table with the office's. For any other system, run "
+    "`crdtsync hub reconcile FILE {flow} --limit 0`."
+)
 MAY_HAVE_NEW_KEY = (
     "The new row {new} has the values of {old}, so it may be that row under another key. Following would then lose "
     "the changes and child rows that other systems have given {old}. Keeping leaves both rows."

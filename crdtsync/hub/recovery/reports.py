@@ -32,7 +32,7 @@ def state_of(store: State, flow: str, entity: str) -> tuple[str, str] | None:
     question = store.rows.get(state.OPEN_CONFLICTS + id, {})
     if entity in question.get("held", ()):
         return "decision", f"See: crdtsync hub conflicts show {id}"
-    if id and not (question or store.rows.get(held_rows.ANSWERING)):  # an invited site does not get the question
+    if id and store.is_sites_copy and not store.rows.get(held_rows.ANSWERING):  # it does not get the question
         return STATE, f"{UNDECIDED} A question is open at the office."
     return STATE, UNDECIDED
 
