@@ -140,7 +140,7 @@ class Comparison:
 
     @property
     def incurable(self) -> dict[str, list[Difference]]:
-        """After `listed`: by key, the differences that only a person can cure.  They are in no `Mismatch`."""
+        """After `absent`: by key, the differences that only a person can cure.  They are in no `Mismatch`."""
         keys = sorted(self._unsent.keys() | self._unshown.keys())
         return {key: [*self._unsent.get(key, ()), *self._unshown.get(key, ())] for key in keys}
 
@@ -370,7 +370,9 @@ class Comparison:
         side, keys = self.side, self.side.existing(self._store, keys)
         states = list(zip(keys, side.states(self._store, keys), strict=True))
         for key, (merged, link) in states:
-            self._all_agreed &= not self._note_unmerged(key, merged, link)
+            if unsent := side.unsent_row(merged, link):
+                self._unsent[key] = unsent
+            self._all_agreed &= not (self._note_unmerged(key, merged, link) or unsent)
         missing = [
             Mismatch(key, None, [Difference("missing")], merged, link)
             for key, (merged, link) in states

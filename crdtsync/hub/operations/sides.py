@@ -52,6 +52,10 @@ UNSENT = (
     "It was edited in {editor}, and the hub does not write it to {system}. Set it back, change it in {system} too, or "
     "list it in `may_differ` of the flow {flow}."
 )
+UNDONE = (
+    "An undo has changed its record, and the hub does not write that to {system}. Make the same change there, or take "
+    "the undo back with `crdtsync hub undo {undo}`."
+)
 
 
 class Difference(NamedTuple):
@@ -271,13 +275,17 @@ class Side:
         return link.has(name, value)
 
     def unsent_edits(self, store: State, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
-        """Return the differences that come from edits in other systems which the hub does not send to this one."""
+        """Return the differences that come from undos and other systems' edits, which the hub does not send here."""
         found = _unsent_edits(self.route, self._unsent, merged, link)
         if found and self.route.exact:  # a link keeps the last value of a column that was dropped
             with suppress(Invalid):
                 shown = self.values(event) or {}
-                return [each for each in found if each.field in shown]
+                return [each for each in found if not each.field or each.field in shown]
         return found
+
+    def unsent_row(self, merged: Merged, link: Link) -> list[Difference]:
+        """Return the same for a record that the system has not listed."""
+        return [] if link.exists else _unsent_edits(self.route, self._unsent, merged, link)
 
     def disputed(self, merged: Merged, link: Link) -> list[Difference]:
         """Return the fields in which the system keeps a value of its own until a person resolves a conflict."""
@@ -334,6 +342,13 @@ def _unsent_edits(route: Route, unsent: UnsentEdits, merged: Merged, link: Link,
         obstacle = UNSENT.format(editor=editor, system=flow.system, flow=flow.name)
         values = link.known[name], merged.values[name]
         found.append(Difference("differing", record + name, *values, name in personal, obstacle))
+    for name, undo in unsent.undos(merged, link).items():
+        obstacle = UNDONE.format(system=flow.system, undo=undo)
+        if name == EXISTS:
+            found.append(Difference("extra" if link.exists else "missing", obstacle=obstacle))
+        else:
+            values = link.known[name], merged.values.get(name)
+            found.append(Difference("differing", record + name, *values, name in personal, obstacle))
     return found
 
 

@@ -312,14 +312,15 @@ def execute(
     if made.is_empty:
         raise Rejected("There is nothing to undo.")
     id = undo_log.ID_PREFIX + state.digest(store.clock.unique_id())[:10]
-    parts = sum(1 for _ in made.parts())
-    request = Request(store.clock.time(), by[:200], reason[:2000], made.selection.in_words(), parts)
+    left = Counter(entity for entity, _ in made.parts())
+    request = Request(store.clock.time(), by[:200], reason[:2000], made.selection.in_words(), left.total())
     store.rows.put(undo_log.REQUESTS + id, request)
     made.kept.add_revived()
     made.kept.queue(id)  # before the steps, so that a flow finds the rows of a record that it creates again
     for number, (entity, steps) in enumerate(made.parts()):
+        left[entity] -= 1
         part = {"undo": id, "part": number, "entity": entity, "steps": steps, "renames": made.renames[entity]}
-        queues.put(store, queues.MERGE, part, PART_STEPS)
+        queues.put(store, queues.MERGE, part | {"ends_entity": not left[entity]}, PART_STEPS)
     store.node.sync()
 
     def is_done() -> bool:

@@ -71,8 +71,10 @@ def _unwritten(
         if read or counts.deleted:
             yield (
                 f"The hub only reads {entity} from {system}, so it cannot put anything back there: correct {system} "
-                f"yourself. The other systems get the old values, and keep them until {system} changes them again."
+                f"yourself. Until then the other systems differ from it, which a verification of {system} reports."
             )
+        if counts.deleted:
+            yield f"{system} keeps the rows whose records are deleted, and its later edits of them are not passed on."
         return
     if unwritten := sorted(read - hub.mapper(writer).select(dict.fromkeys(read)).keys()):
         yield f"The hub does not write {', '.join(unwritten)} of {entity} to {system}: correct that there yourself."

@@ -73,12 +73,13 @@ class ConflictMark(Struct, array_like=True):
     since: Time | None = None  # of one in the review queue: the time of its earlier side
 
 
-class Decision(Struct, array_like=True):
+class Decision(Struct, array_like=True, omit_defaults=True):
     """A person's choice of a field's value."""
 
     edit: Edit
     system: str  # whose rank it has
     replaced: dict[str, Time]  # by link, the time of the edit that it replaces
+    undo: str = ""  # the id of the undo that has reverted the field, or restored the record
 
 
 class TakenEdit(Struct, array_like=True, gc=False):

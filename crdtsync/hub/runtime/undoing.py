@@ -17,7 +17,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.policies import UNDO
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS, INITIAL
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL
 from crdtsync.hub.store.logs import undo_log
 from crdtsync.hub.store.logs.undo_log import FieldStep, MovementStep, Outcome, Skipped, Step
 
@@ -45,6 +45,17 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
             except REFUSED as error:
                 _give_up(pipeline, id, entity, [step], f"the store refuses the record ({type(error).__name__})", None)
         _apply(pipeline, id, entity, [], part)
+    if request.get("ends_entity"):
+        _verify_unwritten(pipeline, entity)
+
+
+def _verify_unwritten(pipeline: Pipeline, entity: str) -> None:
+    """The sources that the hub only reads may differ from the records now.  Their next passes can be hours away."""
+    store, config = pipeline.state, pipeline.config
+    for flow in (each for each in config.flows_about(entity) if each.inbound and not config.two_way(each)):
+        is_regular = not flow.schedule and (flow.verify_every is None or flow.verify_every)
+        if is_regular and store.logs.get(state.VERIFIED + flow.name) is not None:
+            store.rows.put(state.VERIFY_REQUESTS + flow.name, store.clock.unique_id())
 
 
 def _surely_unmoved(pipeline: Pipeline, id: str, entity: str, steps: list[Step]) -> list[Step]:
@@ -123,13 +134,30 @@ class _RecordUndo:
         # The value is dated just after the edits that it replaces.  So an edit that a system has made since, and that
         # the hub has yet to read, still wins.
         elif self._set(name, field.value, INITIAL):
+            self._note_author(name)
             self._counts.fields += 1
 
     def _restore(self, step: Step) -> None:
+        edited = self._edited_since_deletion()
         at = self._merger.overrule(self._work, self._record, EXISTS, True, self._work.clock.time())
+        self._note_author(EXISTS)
         for name, field in step.fields.items():
-            self._set(name, field.value, at)
+            if name not in edited:
+                self._set(name, field.value, at)
         self._counts.restored += 1
+
+    def _edited_since_deletion(self) -> set[str]:
+        """Return the fields that were edited in a row which the hub could not delete with its record."""
+        prefixes = self._work.entity(self._record.entity).layout.links
+        with_row = (link.edits for prefix in prefixes if (link := self._work.link(self._record, prefix)).exists)
+        edited = {name for edits in with_row for name, edit in edits.items() if edit.time > self._merged.deleted_at}
+        fields = self._merger.fields.entity.fields
+        return {name for name in edited if name not in fields or fields[name].merge not in (*ACCUMULATING, "ledger")}
+
+    def _note_author(self, name: str) -> None:
+        """Verification reports the sources that lack an undo's value; see `operations/unsent_edits.py`."""
+        if (decision := self._merged.decisions.get(name)) is not None:
+            decision.undo = self._record.cause.correlation
 
     def _set(self, name: str, value: Any, at: float) -> bool:
         fields = self._merger.fields

@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub.operations.verify import verify_own
+from crdtsync.hub.runtime.link_follower import LinkFollower
 from crdtsync.hub.safety.verification.source_pass import SourcePass
 from crdtsync.hub.safety.verification.target_pass import TargetPass
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
@@ -58,6 +59,18 @@ def test_an_edit_that_the_office_has_yet_to_merge_is_no_drift(chain, change):
     shops.cluster.heal()
     shops.agree()
     assert verified(shops) == ("verified", 0)
+
+
+@pytest.mark.parametrize("change", ["edit", "insert", "delete"])
+def test_an_edit_of_a_branch_that_is_only_read_is_drift_until_the_office_has_merged_it(chain, monkeypatch, change):
+    shops = chain("leeds", only_read=["leeds"])
+    with monkeypatch.context() as patches:
+        patches.setattr(LinkFollower, "_merge", lambda follower, due: None)
+        shops.run("leeds", CHANGES[change])
+        clock.sleep(2)
+        assert verified(shops) == ("drift", 0)
+    assert verified(shops) == ("verified", 1)
+    shops.agree()
 
 
 @pytest.mark.parametrize("one_way", [(), ("leeds",)], ids=["two-way", "one-way"])

@@ -165,10 +165,10 @@ def undo(
     """Revert one change, or all changes that match some filters, such as `--system erp --since 2h`.
 
     ID is the id of a change in `hub history`, or of an earlier undo. The command shows its plan, and asks you to
-    confirm it. Fields get their old values in every system, stock movements are reversed, deleted records are restored,
+    confirm it. Fields get their old values, stock movements are reversed, deleted records are restored,
     and created records are deleted. Rows that the hub has deleted or overwritten are put back whole, together with the
-    rows that foreign keys deleted or changed along with them. Whatever was edited since is left alone. The exit code is
-    3 if the hub has not finished in time.
+    rows that foreign keys deleted or changed along with them. Whatever was edited since is left alone. So is a system
+    that the hub only reads, which you have to correct yourself. The exit code is 3 if the hub has not finished in time.
     """
     from crdtsync.hub.operations import undo as operations
 
@@ -182,7 +182,7 @@ def undo(
         outcome = None
         if not (dry_run or plan.is_empty):
             if not yes:
-                confirm("Undo this in every system?" if output == "table" else f"{_totals(preview)}. Undo this?")
+                confirm("Undo this?" if output == "table" else f"{_totals(preview)}. Undo this?")
             outcome = _execute(store, plan, by or user(), reason, wait)
     Printer(output).one({"plan": preview, "undo": outcome}, _outcome_lines(outcome, limit) if outcome else ())
     return 3 if outcome and outcome["status"] != "done" else 0
