@@ -10,6 +10,7 @@ from crdtsync.hub.runtime.link_follower import LinkFollower
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.relay.test_own_rows import move
+from tests.hub.relay.test_restored_office import restored
 from tests.hub.relay.test_restores import answer, await_health, copy
 from tests.hub.whole_databases.databases import status_of
 
@@ -78,6 +79,14 @@ def test_an_edit_that_waits_for_the_office_is_no_drift(company, outage):
     assert {(row["state"], row["repaired"]) for row in verify_own(site, "branch1", wait=120)} == {("verified", 0)}
     company.has(0, "SELECT code FROM sale", [("x",)])
     assert all(row["verification"]["repaired"] == 0 for row in status_of(company.office)["flows"])
+
+
+def test_an_edit_that_waits_with_a_restored_offices_question_is_no_drift(company):
+    company = restored(company)
+    company.tills[1].run("UPDATE customer SET points = points + 5 WHERE code = 'c2'")
+    company.start_office()
+    until(lambda: views.questions(company.store), 60, every=1)
+    assert {(row["drift"], row["repaired"]) for row in verify_own(company.store, "branch1", wait=120)} == {(0, 0)}
 
 
 def test_a_refused_row_has_one_warning_and_fails_the_verification(company):

@@ -149,8 +149,8 @@ class Pass:
         name, taken, found = self._flow.link, self._comparison.unmerged, {}
         for some in chunks(keys, KEYS_AT_ONCE):
             for key, (merged, link) in zip(some, self._side.states(self._job.pipeline.state, some), strict=True):
-                is_postponed = merged.is_held or self._side.route.link_prefix in merged.stand_ins
-                if merged.inputs.get(name) == taken[key] and not (is_merged(merged, name, link) or is_postponed):
+                awaits_rename = self._side.route.link_prefix in merged.stand_ins
+                if merged.inputs.get(name) == taken[key] and not (is_merged(merged, name, link) or awaits_rename):
                     found[key] = merged.erased
             yield from self._rest(asked_system=False)
         return found

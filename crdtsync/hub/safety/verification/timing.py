@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 
 from crdtsync.hub.operations.reading import backlog
+from crdtsync.hub.recovery import reports
 from crdtsync.hub.safety.verification.late_changes import LateChanges
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -94,7 +95,8 @@ class Timing:
     def await_merges(self, pipeline: Pipeline) -> Steps[bool]:
         """Return whether the node that merges has dealt with all edits that were read from the system until now.
 
-        It has not while the office refuses any of them, which the status reports like a node that is out of reach.
+        It has not while the office refuses any of them, or while rows are held.  The status reports both, as it does a
+        node that is out of reach.
         """
         store, system, began = pipeline.state, self._flow.system, self._worker.clock.monotonic()
         if not pipeline.follows_links:
@@ -108,7 +110,8 @@ class Timing:
             self.go_on()
         if self._pace:
             self._pace.leave_out(self._worker.clock.monotonic() - began)
-        return not (merge_requests.is_open(store.rows, system) or sites.refusal(store, system))
+        is_postponed = sites.refusal(store, system) or reports.holds_rows(store)
+        return not (is_postponed or merge_requests.is_open(store.rows, system))
 
     def delivered_until(self) -> float:
         """The time before which all changes have been delivered to the system."""
