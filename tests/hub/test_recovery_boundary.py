@@ -33,7 +33,7 @@ RESULTS = {
     # a stand-in for an ordinary part, or a step that the recovery runs itself
     "reader.for_page", "reader.take", "reused_ids.with_searches",
     "rounds.of", "rounds.unusual", "rounds.watch", "rounds.is_early", "rounds.awaits_writes",
-    "log_order.await_log_before_scan", "held_levels.compare_held_levels", "blocked_moves.take_over",
+    "log_order.await_log_before_scan", "held_levels.compare_held_levels",
     "rounds.is_urgent", "rounds.pass_for", "gaps.screen", "held_question.step",
     # its verdict on the rows, links or dropped column that it is handed
     "rows.unechoed_updates", "loaded_rows.is_lost_row", "undated.asks",

@@ -11,8 +11,8 @@ row itself.
   Otherwise a page that is read again would rename twice, or edit the wrong record.
 - The commit that ends a move gives the link the echo's version, so that the deletion of the key's former row is not
   read again.
-- A row in the way is deleted only if the hub still owes the target that deletion.  One that a restored hub has
-  forgotten in a one-way copy is saved and overwritten; see `recovery/blocked_moves.py`.
+- A row in the way is deleted only if the hub still owes the target that deletion.  Any other makes the move a dead
+  letter, even one that a restored hub may have written and forgotten.
 - The verification of a gap finishes the moves whose rows have left, and starts again if a differing record is renamed.
 - Notes that two nodes have written concurrently are joined by `stages/merge/place_reunion.py`.
 """

@@ -57,7 +57,6 @@ Any other table has kept its base, so each difference is its own edit, at an unk
    | `proofs`               | says what proves that a row is a known record                                 |
    | `reused_ids`           | gives a new row under a lost id a record of its own                           |
    | `changed_keys`         | finds the new rows that may be missing ones under another key                 |
-   | `blocked_moves`        | finds the forgotten rows that block a change of key in a one-way copy         |
    | `remainders`           | finds what a dropped column has left of deleted rows in a table without a key |
 
 4. **Decide.**  A side that alone has moved on wins.

@@ -27,12 +27,14 @@ from tests.hub.randomised.statements import Delete
 
 ARRIVAL_SECONDS = 2  # after the sites' last write.  A preview cannot show the changes that are on their way
 LAPSE_SECONDS = 5  # within which a question has to close once nothing is at stake
+IN_THE_WAY = re.compile("cannot get its new key .* has another row with that key")
 
 
 @dataclass
 class Incident:
     restored: Site | None
     goes_back: bool  # all systems are to follow the restored one
+    is_of_hub: bool = False  # the hub was restored
     seen: set = field(default_factory=set)  # the ids of the question's parts at the last look
     emptied_at: dict = field(default_factory=dict)  # by id, when a part was first seen without a preview
     attended_at: float | None = None  # the sites write nothing from the operator's first look on
@@ -45,8 +47,9 @@ class Incidents:
     def __init__(self, trial):
         self._trial, self.open, self._held = trial, None, HeldRows(trial, self._table)
 
-    def begin(self, restored=None, *, goes_back=False):
+    def begin(self, restored=None, *, goes_back=False, is_of_hub=False):
         self.open = self.open or Incident(restored, goes_back)
+        self.open.is_of_hub |= is_of_hub
 
     @property
     def owes_corrections(self):
@@ -69,6 +72,8 @@ class Incidents:
         for conflict in filter(questions.is_about_writes, hub.conflicts()):
             questions.answer_about_writes(conflict)
         if not (parts := self.conflicts()):
+            if incident.is_of_hub:
+                self._delete_rows_in_the_way()
             if self._held.clashes and self._trial.dead_letters():
                 self._held.free_unique_values()
             elif self._held.inexact and not any(self._trial.wrong_status()):
@@ -81,7 +86,8 @@ class Incidents:
         if warnings := [each for each in parts if each.get("why") == doubled_rows.WHY]:
             self._close_warnings_of_doubles(warnings)
             return
-        if repairs := [each for each in parts if each["kind"] == "removals" and self._is_of_one_way_copy(each)]:
+        kinds = ("removals", "existing") if incident.is_of_hub else ("removals",)
+        if repairs := [each for each in parts if each["kind"] in kinds and self._is_of_one_way_copy(each)]:
             self._allow_repairs(repairs)
             return
         assert not incident.is_answered, f"The hub asks a second time: {shortened(json.dumps(parts))}"
@@ -135,20 +141,42 @@ class Incidents:
                 except sqlite3.IntegrityError:  # the notice about their children is yet to come
                     continue
             else:
-                surplus = self._delete_surplus(site, trial.schema[name], truth)
+                surplus = _delete(site, table := trial.schema[name], rows.surplus_rows(table, truth, self._rows(site)))
             trial.journal.note(site.name, f"-- {notice['reason']} The operator deletes {surplus}.")
             assert trial.hub.command("conflicts", "resolve", notice["id"], "--side=hub", "--reason", "test").code == 0
-        clock.sleep(COMMIT_SLACK + 1)  # or verification takes a missing row for a delivery that is under way
-        trial.hub.command("verify")
+        self._have_missing_rows_written()
 
-    def _delete_surplus(self, site, table, truth):
-        """Return the keys of the deleted rows.  Without a key, all rows of a tag go, and verification writes them."""
-        columns, surplus = table.key or ("tag",), rows.surplus_rows(table, truth, rows.read(site, self._trial.schema))
-        keys = sorted({f"({', '.join(literal(row[name], site.kind) for name in columns)})" for row in surplus})
-        if keys:
-            condition = " OR ".join(f"({', '.join(map(quoted, columns))}) = {key}" for key in keys)
-            site.run(f"DELETE FROM {quoted(table.name)} WHERE {condition}")
-        return keys
+    def _delete_rows_in_the_way(self):
+        """Follow the advice about a row that blocks a change of key in a one-way copy that is no mirror."""
+        trial = self._trial
+        letters = [each for each in trial.dead_letters() if IN_THE_WAY.search(each["reason"])]
+        if not (letters := [each for each in letters if self._sites()[each["system"]] not in trial.writers]):
+            return
+        for letter in letters:
+            site, (table, tag) = self._sites()[letter["system"]], self._locate(letter)
+            found = self._rows(site)
+            blocking = rows.under_key_of(table, tag, self._rows(trial.oracle), found)
+            keys = self._delete_with_children(site, table, blocking, found)
+            trial.journal.note(site.name, f"-- {letter['reason']} The operator deletes {keys}.")
+        trial.hub.command("dlq", "replay", *(each["id"] for each in letters))
+        self._have_missing_rows_written()
+
+    def _delete_with_children(self, site, table, parents, found):
+        """`found` has the site's remaining rows."""
+        found[table.name] = [row for row in found[table.name] if row not in parents]
+        keys = [[row[name] for name in table.key] for row in parents]
+        for child in self._trial.schema.values() if parents else ():
+            for columns in (each.columns for each in child.references if each.parent == table.name):
+                children = [row for row in found[child.name] if [row[name] for name in columns] in keys]
+                self._delete_with_children(site, child, children, found)
+        return _delete(site, table, parents)
+
+    def _have_missing_rows_written(self):
+        clock.sleep(COMMIT_SLACK + 1)  # or verification takes a missing row for a delivery that is under way
+        self._trial.hub.command("verify")
+
+    def _rows(self, site):
+        return rows.read(site, self._trial.schema)
 
     def _close_warnings_of_doubles(self, warnings):
         """The hub cannot tell new rows from doubled ones.  Delete none, so that a doubled row still fails the trial."""
@@ -164,7 +192,10 @@ class Incidents:
         return self._sites()[conflict["sides"][0]["system"]] not in self._trial.writers
 
     def _allow_repairs(self, questions):
-        """The hub asks before any repair that deletes most rows of a table, whatever has caused it."""
+        """The hub asks before any repair that deletes most rows of a table, whatever has caused it.
+
+        A restored hub also asks before it overwrites a row of a mirror that blocks a change of key.
+        """
         for each in questions:
             self._trial.journal.note("", f"-- {each['reason']} The operator allows that.")
             self._trial.hub.command("conflicts", "resolve", each["id"], "--side=hub", "--reason", "test")
@@ -274,6 +305,16 @@ class Incidents:
 
     def _sites(self):
         return {commands.system_of(self._trial, site): site for site in self._trial.sites}
+
+
+def _delete(site, table, unwanted):
+    """Return the keys of the deleted rows.  Without a key, all rows of a tag go, and verification writes them."""
+    columns = table.key or ("tag",)
+    keys = sorted({f"({', '.join(literal(row[name], site.kind) for name in columns)})" for row in unwanted})
+    if keys:
+        condition = " OR ".join(f"({', '.join(map(quoted, columns))}) = {key}" for key in keys)
+        site.run(f"DELETE FROM {quoted(table.name)} WHERE {condition}")
+    return keys
 
 
 def _is_shown_as(value, shown):

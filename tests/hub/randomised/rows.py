@@ -56,6 +56,16 @@ def surplus_rows(table, expected, found):
     return [row for row, identity in zip(found[table.name], present, strict=True) if identity in surplus]
 
 
+def under_key_of(table, tag, expected, found):
+    """Return the found rows that have the key which the row with this tag is expected to have."""
+
+    def key_of(row, tables):
+        return [_reader(table.columns[name], tables, is_exact=False)(row[name]) for name in table.key]
+
+    keys = [key_of(row, expected) for row in expected[table.name] if row["tag"] == tag]
+    return [row for row in found[table.name] if key_of(row, found) in keys]
+
+
 def _table_differences(table, columns, expected, found, reader, is_exact):
     def by_tag(tables):
         readers, rows = [(each.name, reader(each, tables, is_exact)) for each in columns], defaultdict(Counter)

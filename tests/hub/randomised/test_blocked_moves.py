@@ -37,12 +37,27 @@ def restore(trial, delivered, later):
     clock.sleep(60)
 
 
-def give_up_rows_in_the_way(trial):
-    """A mirror cannot prove that such a row is the hub's, so it asks."""
+def give_up_rows_in_the_way(trial, *tables):
+    """Nothing proves that such a row is the hub's.  A mirror asks about it, and any other copy has a dead letter.
+
+    `tables` are the names of those that refer to the items.
+    """
     for question in trial.hub.conflicts():
-        assert question["kind"] == "existing"
+        assert question["kind"] == "existing" and not trial.hub.strict_status()[0]
         trial.hub.resolve(question, "hub")
         clock.sleep(30)
+    for letter in (each for each in trial.dead_letters() if "Delete that row" in each["reason"]):
+        assert not trial.hub.strict_status()[0]
+        for table, column in *((name, "item") for name in tables), ("item", "id"):
+            trial.sites[1].run(f"DELETE FROM {table} WHERE {column} = {letter['key']}")
+        clock.sleep(60)
+        trial.hub.command("verify")
+
+
+@pytest.fixture(params=["mirror", "in order"])
+def each_kind_of_copy(request):
+    if request.param == "in order":
+        request.getfixturevalue("in_order")
 
 
 @pytest.mark.parametrize("constraint", ["", "UNIQUE"])
@@ -56,14 +71,11 @@ def give_up_rows_in_the_way(trial):
         pytest.param([move(1, 2), move(5, 1)], [move(1, 7)], id="old key left twice"),
     ],
 )
-@pytest.mark.parametrize("is_mirror", [True, False], ids=["mirror", "in order"])
-def test_a_row_that_the_hub_has_forgotten_blocks_no_move(request, start, delivered, later, constraint, is_mirror):
-    if not is_mirror:
-        request.getfixturevalue("in_order")
+@pytest.mark.usefixtures("each_kind_of_copy")
+def test_a_move_goes_on_once_a_person_has_given_up_the_forgotten_row(start, delivered, later, constraint):
     trial = backed_up(start, constraint)
     restore(trial, delivered, later)
-    if is_mirror:
-        give_up_rows_in_the_way(trial)
+    give_up_rows_in_the_way(trial)
     source, copy = rows_of(trial, EVERYTHING)
     assert copy == source
     assert trial.dead_letters() == [] and not trial.hub.conflicts()
@@ -79,20 +91,52 @@ def test_the_row_in_the_way_is_saved_before_it_is_overwritten(start):
     assert (2, "lamp") in rows_of(trial, EVERYTHING)[1]
 
 
+@pytest.mark.usefixtures("each_kind_of_copy")
 @pytest.mark.parametrize("action", ["CASCADE", "RESTRICT"])
 def test_the_children_of_both_rows_end_up_with_their_parents(start, action):
     reference = f"REFERENCES item (id) ON UPDATE CASCADE ON DELETE {action}"
     parts = f"CREATE TABLE part (name text PRIMARY KEY, item int {reference})"
     trial = backed_up(start, "", parts, "INSERT INTO part VALUES ('bulb', 1), ('leg', 5)")
     restore(trial, [move(1, 2)], [move(2, 3), move(5, 2)])
-    give_up_rows_in_the_way(trial)
+    give_up_rows_in_the_way(trial, "part")
     query = "SELECT item.*, part.name FROM item LEFT JOIN part ON item = id"
     assert rows_of(trial, query) == [[(2, "desk", "leg"), (3, "lamp", "bulb")]] * 2
     assert trial.dead_letters() == [] and not trial.hub.conflicts()
 
 
 @pytest.mark.usefixtures("in_order")
-def test_a_row_of_the_copy_that_the_hub_cannot_have_written_stays(start):
+def test_a_row_of_the_copy_stays_although_its_keys_have_been_reused(start):
+    trial = backed_up(start)
+    trial.sites[1].run("INSERT INTO item VALUES (2, 'own')")
+    restore(trial, [], [move(5, 2), "INSERT INTO item VALUES (5, 'sofa')"])
+    assert (2, "own") in rows_of(trial, EVERYTHING)[1]
+    assert len(trial.dead_letters()) == 1
+
+
+@pytest.mark.usefixtures("in_order")
+def test_a_move_is_blocked_by_a_row_whose_removal_awaits_an_answer(start):
+    fill = "INSERT INTO item VALUES " + ", ".join(f"({number}, 'old')" for number in range(10, 160))
+    trial = backed_up(start, "", fill)
+    trial.source.run("UPDATE item SET id = id + 1000 WHERE id >= 10")
+    clock.sleep(10)
+    trial.sites[1].run("UPDATE item SET id = id - 1000 WHERE id >= 10")
+    clock.sleep(10)
+    trial.hub.command("verify")
+    clock.sleep(10)
+    (question,) = trial.hub.conflicts()
+    assert question["kind"] == "removals"
+    trial.source.run(move(5, 10))
+    clock.sleep(10)
+    trial.hub.resolve(question, "hub")
+    clock.sleep(30)
+    give_up_rows_in_the_way(trial)
+    source, copy = rows_of(trial, EVERYTHING)
+    assert copy == source
+    assert trial.dead_letters() == [] and not trial.hub.conflicts()
+
+
+@pytest.mark.usefixtures("in_order")
+def test_a_row_of_the_copy_stays(start):
     trial = backed_up(start)
     trial.sites[1].run("INSERT INTO item VALUES (2, 'own')")
     restore(trial, ["UPDATE item SET name = 'bulb' WHERE id = 1"], [move(5, 2)])

@@ -1,6 +1,7 @@
 """The simulated operator tells an incident's question from those that the sites' writes raise meanwhile."""
 
 import json
+from itertools import product
 
 import pytest
 
@@ -156,9 +157,11 @@ def test_the_operator_reads_previews_that_have_the_last_sales(trial):
     assert not trial.hub.conflicts()
 
 
-def test_the_operator_deletes_a_row_under_its_forgotten_key_and_leaves_the_one_that_has_the_children(tmp_path):
+@pytest.fixture
+def shelves(tmp_path, request):
+    """Return a trial with a one-way copy, in which the shelves a and z each have a book."""
     one_way = {"is_two_way": False, "starts_two_way": False}
-    setup = Setup((SQLITE, SQLITE), is_virtual=True, has_nodes=True, has_incidents=True, **one_way)
+    setup = Setup((SQLITE, SQLITE), is_virtual=True, has_nodes=request.param, has_incidents=True, **one_way)
     with trial_of(Plan(1, setup, ()), tmp_path, None, 15) as trial:
         trial._prepare(Dice(1))
         tag, code = Column("tag", TAG, is_nullable=False), Column("code", TAG, is_nullable=False)
@@ -167,12 +170,30 @@ def test_the_operator_deletes_a_row_under_its_forgotten_key_and_leaves_the_one_t
             table = trial.schema[name] = Table(name, {"tag": tag, "code": code}, (key,), references=references)
             trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
             for site in (trial.source, trial.oracle):
-                site.run(f"INSERT INTO {name} VALUES ('first', 'a')")
-        for new_code, incident in ("b", trial.hub.back_up), ("c", trial.hub.restore):
-            trial.agree()
-            incident()
-            for site in (trial.source, trial.oracle):
-                site.run(f"UPDATE shelves SET code = '{new_code}'")
-        trial.incidents.begin()
+                site.run(f"INSERT INTO {name} VALUES ('first', 'a'), ('second', 'z')")
+        yield trial
+
+
+def restore_hub_between(trial, forgotten, later):
+    """Both are lists of the shelves' old and new codes."""
+    for moves, incident in (forgotten, trial.hub.back_up), (later, trial.hub.restore):
         trial.agree()
-        assert "that no source has, such as b." in trial.hub.logs[0].read_text()
+        incident()
+        for (old, new), site in product(moves, (trial.source, trial.oracle)):
+            site.run(f"UPDATE shelves SET code = '{new}' WHERE code = '{old}'")
+    trial.incidents.begin(is_of_hub=True)
+    trial.agree()
+
+
+@pytest.mark.parametrize("shelves", [True], indirect=True, ids=["sites"])
+def test_the_operator_deletes_a_row_under_its_forgotten_key_and_leaves_the_one_that_has_the_children(shelves):
+    restore_hub_between(shelves, ["ab"], ["bc"])
+    assert "that no source has, such as b." in shelves.hub.logs[0].read_text()
+
+
+@pytest.mark.parametrize("shelves", [False, True], indirect=True, ids=["one node", "sites"])
+@pytest.mark.parametrize("is_mirror", [True, False], ids=["mirror", "in order"])
+def test_the_operator_gives_up_a_forgotten_row_that_blocks_a_change_of_key(request, shelves, is_mirror):
+    if not is_mirror:
+        request.getfixturevalue("in_order")
+    restore_hub_between(shelves, ["ab"], ["bc", "zb"])

@@ -138,14 +138,6 @@ class Gate:
         is_repair = self._cause(item, "event") == "repair" and not _is_answer(item.write)
         return is_repair and (claim is None or claim.status != "allowed")
 
-    def save_before_repair(self, connector: Connector, writes: list[Write]) -> set[str]:
-        """Save the rows that these writes will replace, and return the keys that have one.  Raises Unavailable."""
-        rows = _look_up(connector, self._route, writes)
-        found = [(write, row) for write, row in zip(writes, rows, strict=True) if row is not None]
-        if found:
-            self._keeper.keep(connector, "repair", found)
-        return {write.key for write, _ in found}
-
     # -- before the write
 
     def _decisions(self, connector: Connector, items: list[Item]) -> _Decisions | None:

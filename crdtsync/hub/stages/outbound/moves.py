@@ -19,7 +19,6 @@ import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -34,7 +33,7 @@ from crdtsync.hub.records.places import Move, Place, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.recovery import blocked_moves, waits
+from crdtsync.hub.recovery import waits
 from crdtsync.hub.recovery.held_rows import is_listed
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import Worker
@@ -71,8 +70,8 @@ class Mover:
     ) -> None:
         self._pipeline, self._route, self._flow, self._planner = pipeline, route, route.flow, planner
         self.failures, self._worker, self._source, self._clock = planner.failures, worker, source, worker.clock
-        self._gate = Gate(pipeline, worker.context.witnesses, route)
-        self._writer = Writer(route, self._gate, planner.failures, worker, source)
+        gate = Gate(pipeline, worker.context.witnesses, route)
+        self._writer = Writer(route, gate, planner.failures, worker, source)
         self._replication = Replication(pipeline, route, worker)
         self._size = min(KEYS_AT_ONCE, route.flow.batch_size)
         self._agenda: dict[str, None] = {}  # the keys whose places to look at
@@ -484,14 +483,10 @@ class Mover:
         self._read_unseen_edits([item.write for item in batch.values()])
         results = yield from self._write(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
-        given_up = self._hand_over_refused(batch, results)
         with self._pipeline.work() as work:
             work.atomic = True
             for (key, item), result in zip(batch.items(), results, strict=True):
-                if key in given_up and Places(work, self._route).records_at(key) == [item.write.key]:
-                    self._finish(work, key, item.write.key)
-                else:
-                    self._confirm(work, key, item, result)
+                self._confirm(work, key, item, result)
         done = {key: result for key, result in zip(batch, results, strict=True) if result.status == "ok"}
         for rows, expected in carried:
             rows.confirm(expected, {key: to for key, to in new_keys.items() if key in done})
@@ -502,15 +497,6 @@ class Mover:
             yield from self._await_echoes(list(done))
         if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
             yield delay
-
-    def _hand_over_refused(self, batch: dict[str, Item], results: list[Result]) -> list[str]:
-        """Return the old keys of the moves that a one-way copy has refused, and that the recovery has taken over."""
-        answers = zip(batch.items(), results, strict=True)
-        refused = {key: item.write.key for (key, item), each in answers if each.status == "rejected" and not item.error}
-        if not (refused and isinstance(self._planner, OneWay)):
-            return []
-        save = partial(self._gate.save_before_repair, self._worker.connector)
-        return blocked_moves.take_over(Work(self._pipeline.state), self._route, refused, self._planner.repair_of, save)
 
     def _read_unseen_edits(self, writes: list[Write]) -> None:
         """A shop dates a whole record by its last change, so an unread edit would get the time of the hub's move."""

@@ -111,12 +111,6 @@ class OneWay:
             self._resends.address(keys, plan.items)
         return plan
 
-    def repair_of(self, key: str) -> Write | None:
-        """Return the write that would bring a row in line with its record, even if that still waits for a move."""
-        (row,) = self._rows.packed(state.merged_prefix(self._flow.entity), [key])
-        item = self._planned(key, row, 0, True)
-        return None if item is None or item.error else item.write
-
     def _built(self, keys: Sequence[str], rows: list[bytes | None]) -> Sequence[Item | None]:
         """The items that the compiled routines can build."""
         if self._remembers or EMPTY_KEY in keys or (builder := compiled_builder(self._mapper)) is None:

@@ -39,7 +39,7 @@ def back_up_hub(trial, dice):
 def restore_hub(trial, dice):
     if trial.backups.pop(trial.hub, False):
         trial.hub.restore()
-        trial.incidents.begin()
+        trial.incidents.begin(is_of_hub=True)
 
 
 @event()
