@@ -15,7 +15,7 @@ from crdtsync.hub.store.logs.change_log import Entry
 
 def are_replaced(flow: Flow, gap: OpenGap | None, missing: int, log: Iterable[Entry]) -> bool:
     """Return whether the table has got a new row for each of the `missing` records.  `log` has the entity's changes."""
-    if not (flow.is_keyless and gap and gap.is_only_of_table) or "restored" in gap.kinds:
+    if not (flow.is_keyless and gap and gap.is_only_of_table):
         return False
     until = max(gap.since, gap.loaded_at) + flow.reload_wait
     changes = (entry.change for entry in log if gap.since <= entry.committed <= until)
