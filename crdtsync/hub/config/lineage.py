@@ -40,7 +40,7 @@ class Lineage:
             distances = self._distances_of(topic)
             self._references[topic, entity] = [
                 self._reference(entity, field, parent)
-                for field, parent in self._foreign_keys(topic, entity).items()
+                for field, parent in self.foreign_keys(topic, entity).items()
                 if parent in distances
                 if distances[parent] < distances[entity] or entity not in self._reachable(topic, parent)
             ]
@@ -49,6 +49,10 @@ class Lineage:
     def ancestors(self, topic: Topic, entity: str) -> list[str]:
         """The entity, and all whose records can decide about its own."""
         return closure(entity, lambda name: (each.parent for each in self.references(topic, name)))
+
+    def people(self, topic: Topic, entity: str) -> set[str]:
+        """Those of its `ancestors` that have a rule."""
+        return {name for name in self.ancestors(topic, entity) if self.has_rule(topic, name)}
 
     def deciding_fields(self, topic: Topic, entity: str) -> set[str]:
         """Those of its fields that a verdict can depend on."""
@@ -59,7 +63,8 @@ class Lineage:
         texts = [each for each in (rule.values() if isinstance(rule, dict) else [rule]) if isinstance(each, str)]
         return set(texts) if topic == "consent" else {name for text in texts for name in expressions.roots(text)}
 
-    def _foreign_keys(self, topic: Topic, entity: str) -> Mapping[str, str]:
+    def foreign_keys(self, topic: Topic, entity: str) -> Mapping[str, str]:
+        """Those through which it would inherit a rule."""
         spec = self.entities[entity]
         return spec.foreign_keys if getattr(spec, topic) is None else {}
 
@@ -68,7 +73,7 @@ class Lineage:
         if topic not in self._distances:
             children: dict[str, list[str]] = {}
             for name in self.entities:
-                for parent in self._foreign_keys(topic, name).values():
+                for parent in self.foreign_keys(topic, name).values():
                     children.setdefault(parent, []).append(name)
             reached = [name for name in self.entities if self.has_rule(topic, name)]
             distances = dict.fromkeys(reached, 0)
@@ -82,7 +87,7 @@ class Lineage:
 
     def _reachable(self, topic: Topic, entity: str) -> list[str]:
         covered = self._distances_of(topic)
-        return closure(entity, lambda name: (e for e in self._foreign_keys(topic, name).values() if e in covered))
+        return closure(entity, lambda name: (e for e in self.foreign_keys(topic, name).values() if e in covered))
 
     def _reference(self, entity: str, field: str, parent: str) -> Reference:
         for flow in (each for each in self._flows if each.entity == entity and not each.movements):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
 from crdtsync.errors import QueryError
 from crdtsync.hub.config import subsets
@@ -28,6 +29,11 @@ def restrict(config: HubConfig) -> Findings:
     """Fill in the restrictions of a file whose entities and flows are valid otherwise, and yield the mistakes."""
     yield from _restrict_personal_data(config) if is_used(config) else ()
     yield from subsets.restrict(config)
+
+
+def lack_of_rule(config: HubConfig, entity: str, parent: str) -> str:
+    """For a reference that no rule is inherited through, return what would leak and what to do, or an empty string."""
+    return _Rules(config).lack_of_rule(entity, [parent])
 
 
 def _restrict_personal_data(config: HubConfig) -> Findings:
@@ -156,6 +162,36 @@ class _Rules:
                     "sql",
                     f"A query cannot leave out the records of {source} without consent, since it has partitions.",
                 )
+        typed = [name for name, each in entity.loose_keys.items() if each.type_column]
+        if typed and (lack := self.lack_of_rule(entity.name, list(entities))):  # a type can name any entity
+            yield "foreign_keys", f"{entity.name}.{typed[0]} is a polymorphic reference. {lack}"
+
+    def lack_of_rule(self, entity: str, parents: Sequence[str]) -> str:
+        for topic in (each for each in TOPICS if getattr(self._config.entities[entity], each) is None):
+            people = {name for parent in parents for name in self._lineage.people(topic, parent)}
+            for flow in (each for each in self._config.flows if each.outbound):
+                person = next((name for name in sorted(people) if self._would_restrict(topic, name, flow)), "")
+                if person and entity in closure(flow.entity, partial(self._inherits_from, topic)):
+                    return (
+                        f"No rule is inherited through it, so {flow.name} would deliver what `{topic}` of {person} "
+                        f"withholds. Give {entity} its own `{topic}`, or keep its data out of {flow.system}. If that "
+                        f"data needs no protection, write {topic} = false in [entities.{entity}]."
+                    )
+        return ""
+
+    def _would_restrict(self, topic: Topic, person: str, flow: Flow) -> bool:
+        """Whether an entity's rule would withhold anything from a flow that inherited it."""
+        config = self._config
+        if topic == "consent":
+            return any(each.purpose for each in config.flows_of(flow.system))
+        rule = config.entities[person].regions
+        is_allowed = isinstance(rule, dict) and rule.get(_region_of(config.systems[flow.system])) is True
+        return flow.pii and config.entities[flow.entity].has_personal_fields and not is_allowed
+
+    def _inherits_from(self, topic: Topic, entity: str) -> list[str]:
+        """Also the entities that have no rule to pass on yet."""
+        sources = self._sources.get(entity, []) if topic == "consent" else []
+        return [*self._lineage.foreign_keys(topic, entity).values(), *sources]
 
     def mistakes_of_flow(self, flow: Flow) -> Mistakes:
         yield from self._purpose(flow)
@@ -171,6 +207,9 @@ class _Rules:
             reason = f"{flow.system} would keep what {entity.name} has computed from a person who withdraws consent."
             key, remedy = ("mode", 'mode = "history"') if flow.deletes else ("deletes", "deletes = false")
             yield key, f"{reason} Remove {remedy}."
+        if own and entity.sql and flow.schedule:
+            reason = f"A withdrawal of consent would not reach {entity.name} in {flow.system} before the next run."
+            yield "schedule", f"{reason} Remove `schedule` from {flow.name}."
         if restriction is not None:
             yield from self._partitions(entity, restriction)
             yield from self._two_way(flow, restriction) if self._config.two_way(flow) else ()

@@ -157,6 +157,38 @@ def test_a_table_waits_until_the_file_lists_its_foreign_key_to_a_person_with_con
     has(pair.branch, "SELECT id FROM orders", [("a",)])
 
 
+FOR_MAIL = 'direction = "out"\npurpose = "mail"'
+VISITS = "CREATE TABLE visits (id int PRIMARY KEY, buyer int REFERENCES customers, day int, UNIQUE (buyer, day))"
+
+
+@pytest.mark.parametrize(
+    "reference", ["(name) REFERENCES customers (name)", "(name, agrees) REFERENCES customers (name, agrees)"]
+)
+def test_a_table_that_cannot_inherit_consent_waits_for_a_rule_of_its_own(pair, reference):
+    pair.office.run(
+        CUSTOMERS.replace("name text", "name text UNIQUE").replace("boolean", "boolean, UNIQUE (name, agrees)"),
+        f"CREATE TABLE orders (id text PRIMARY KEY, name text, agrees boolean, FOREIGN KEY {reference})",
+        "INSERT INTO customers VALUES (1, 'ann', 1), (2, 'bob', 0)",
+        "INSERT INTO orders VALUES ('a', 'ann', 1), ('b', 'bob', 0)",
+    )
+    pair.branch.run(CUSTOMERS, "CREATE TABLE orders (id text PRIMARY KEY, name text, agrees boolean)")
+    person, advice = 'consent = "agrees"', "Give orders its own `consent`"
+    pair.start(text := pair.file(FOR_MAIL, customers=person, orders=""))
+    has(pair.branch, "SELECT name FROM customers", [("ann",)])
+    assert pair.branch.run("SELECT * FROM orders") == []
+    until(lambda: advice in " ".join(status_of(pair.running)["problems"]))
+    assert advice in pair.errors(text)
+    assert not pair.errors(pair.file(FOR_MAIL, customers=person, orders="consent = false"))
+    pair.start(pair.file(FOR_MAIL, customers=person, orders=person))
+    has(pair.branch, "SELECT id FROM orders", [("a",)])
+
+
+def test_a_reference_of_several_columns_is_enough_if_one_of_them_names_the_person(pair):
+    reference = "FOREIGN KEY (buyer, day) REFERENCES visits (buyer, day)"
+    pair.create(CUSTOMERS, VISITS, f"CREATE TABLE orders (id text PRIMARY KEY, buyer int, day int, {reference})")
+    assert not pair.errors(pair.file(FOR_MAIL, customers='consent = "agrees"', visits=BUYER, orders=BUYER))
+
+
 def test_a_reference_through_another_table_has_to_be_listed_too(pair):
     cards = "CREATE TABLE cards (id int PRIMARY KEY REFERENCES customers, points int)"
     pair.create(CUSTOMERS, cards, ORDERS.replace("customers", "cards"))

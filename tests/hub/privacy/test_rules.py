@@ -39,6 +39,7 @@ def test_flows_into_the_same_system_inherit_the_purpose_also_through_a_cycle():
 
 
 DERIVED = '[entities.total]\nkey = "id"\nsql = "select _key as id from person"\n'
+NOTE = '[entities.note]\nforeign_keys.subject = { type_column = "kind" }\n'
 MISTAKES = {
     "No entity of this flow has `consent`": {"person": ""},
     "the name of a field": {"person": "consent = true"},
@@ -56,6 +57,15 @@ MISTAKES = {
     },
     "`placeholder` is for a text field": {"person": 'consent = "agreed"\nfields.name = { placeholder = "" }'},
     "Remove deletes = false": {"more": DERIVED + flow("crm", "out", "deletes = false", "total")},
+    "Remove `schedule`": {"more": DERIVED + flow("crm", "out", 'schedule = "0 2 * * *"', "total")},
+    "Give note its own `consent`": {"more": NOTE + flow("crm", "out", "", "note")},
+    "crm.reply would deliver": {
+        "more": f'{NOTE}[entities.reply]\nforeign_keys.note = "note"' + flow("crm", "out", "", "reply"),
+    },
+    "Give note its own `regions`": {
+        "person": f"{EMAIL}regions = {{ us = false }}", "crm": "", "region": "us",
+        "more": NOTE + EMAIL + 'fields.subject = "lww"\nfields.kind = "lww"' + flow("crm", "out", "pii = true", "note"),
+    },
     "Give erp.total that purpose too": {"more": DERIVED + "".join(flow(s, "out", "", "total") for s in ("crm", "erp"))},
 }  # fmt: skip
 
@@ -65,6 +75,11 @@ def test_a_rule_that_cannot_work_is_refused_with_its_line(message):
     with pytest.raises(ConfigError, match=r"hub\.toml:\d+: ") as raised:
         parse(**MISTAKES[message])
     assert message in str(raised.value)
+
+
+@pytest.mark.parametrize(("rule", "target"), [("consent = false", "crm"), ('consent = "ok"', "crm"), ("", "erp")])
+def test_a_polymorphic_reference_needs_a_rule_only_for_a_restricted_system(rule, target):
+    assert parse(more=NOTE + rule + flow(target, "out", "", "note"))
 
 
 def test_a_shops_orders_follow_their_customer_and_its_accounts_are_not_deleted():

@@ -18,7 +18,7 @@ from tests.hub.whole_databases.databases import SQLite
 DAY = 86_400
 NIGHTLY = 'schedule = "0 2 * * *"'
 RULES = {"entities.customer": 'consent = "agreed"', "flow": f'purpose = "marketing"\n{NIGHTLY}'}
-SALES = f"""
+SALES = """
 [entities.sales]
 key = "country"
 sql = "select c.country, sum(i.total) as total from invoice i join customer c on c.id = i.customer group by c.country"
@@ -27,7 +27,6 @@ sql = "select c.country, sum(i.total) as total from invoice i join customer c on
 system = "crm"
 entity = "sales"
 direction = "out"
-{NIGHTLY}
 """
 
 
@@ -86,7 +85,7 @@ def database(hub, tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["current", "history"])
 def test_a_withdrawal_and_an_erasure_leave_a_lake_between_runs(lake, mode):
-    lake.begin(RULES | {"end": SALES}, mode)
+    lake.begin(RULES | {"end": SALES + 'every = "1s"'}, mode)
     assert (lake.ids("customer"), lake.ids("line")) == ([1, 3], [100, 300])
     assert lake.crm.rows("sales", "country", "total") == [("US", 4)]
     lake.change("UPDATE customer SET note = 'moved'", "UPDATE customer SET agreed = (id != 1)")
@@ -94,11 +93,11 @@ def test_a_withdrawal_and_an_erasure_leave_a_lake_between_runs(lake, mode):
     lake.is_healthy()
     assert (set(lake.ids("customer")), lake.ids("invoice"), lake.ids("line")) == ({2, 3}, [20, 30], [200, 300])
     assert lake.crm.mentions("customer", "c1@") == lake.crm.mentions("invoice", "1 High Street") == []
-    lake.run_next()
     assert lake.crm.rows("sales", "country", "total") == [("DE", 2), ("US", 3)]
+    lake.run_next()
 
     lake.change("UPDATE customer SET note = 'again'")
-    assert lake.forget("3") == ["erased", actions.PURGE_WAITS]  # the latter is about `sales`
+    assert lake.forget("3") == ["erased", "The old files of a derived entity."]
     assert lake.crm.mentions("customer", "c3@") == []
     lake.change(
         "DELETE FROM line WHERE id = 300", "DELETE FROM invoice WHERE id = 30", "DELETE FROM customer WHERE id = 3"
@@ -167,7 +166,8 @@ def test_an_erasure_names_the_derived_entities_that_it_does_not_reach(lake):
 
 @pytest.mark.long
 def test_the_next_run_deletes_the_old_files_of_a_derived_entity(lake):
-    lake.begin(RULES | {"end": SALES.replace("as total", "as total, max(c.note) as best")})
+    lake.begin({"flow": NIGHTLY, "end": SALES.replace("as total", "as total, max(c.note) as best") + NIGHTLY})
+    assert lake.crm.rows("sales", "country", "total") == [("DE", 2), ("US", 4)]
     lake.change("UPDATE customer SET note = 'Zuleika', agreed = 1 WHERE id = 3")
     lake.run_next()
     assert lake.crm.mentions("sales", "Zuleika")

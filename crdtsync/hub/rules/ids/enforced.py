@@ -7,10 +7,11 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from crdtsync.hub.config.ids import field_of, holds_rows, is_local
-from crdtsync.hub.config.lineage import Lineage
-from crdtsync.hub.config.restrictions import TOPICS
+from crdtsync.hub.config.lineage import Lineage, Topic
+from crdtsync.hub.config.restrictions import TOPICS, lack_of_rule
 from crdtsync.hub.connectors.sql import key_columns
-from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.catalogue import ForeignKey, TableDefinition
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
@@ -44,12 +45,37 @@ class EnforcedKeys:
         return found
 
     def needed(self) -> Iterator[tuple[Flow, str, str]]:
-        """Yield (flow, column, what to do) for each unlisted one without which a copy would be wrong."""
+        """Yield (flow, column, what to do) for each unlisted one without which a copy would be wrong.
+
+        The column is empty for one that no file can list.
+        """
         for flow, column, field, parents in self._unlisted():
             harms = ((parent, self._harm(flow, parent)) for parent in parents if flow.inbound)
             if found := next((each for each in harms if each[1]), None):
                 entry = f'foreign_keys.{_quoted(field)} = "{found[0]}"'
                 yield flow, column, f"{flow.resource}.{column} {found[1]}. Add {entry} to [entities.{flow.entity}]."
+        for flow, key, parent in self._bypassing_rules():
+            if lack := lack_of_rule(self._config.whole, flow.entity, parent):
+                how = "by several columns" if key.columns[1:] else "by another column than its key"
+                yield flow, "", f"{flow.resource} ({', '.join(key.columns)}) refers to {parent} {how}. {lack}"
+
+    def _bypassing_rules(self) -> Iterator[tuple[Flow, ForeignKey, str]]:
+        """Yield (flow, key, parent) where the key as a whole leads to a person, and none of its columns does."""
+        listed, by_table = self.by_entity(), grouped(self._found, lambda each: each[1].name)
+        for flow, table in (each for each in self._found if each[0].inbound):
+            loose, known = self._config.entities[flow.entity].loose_keys, listed[flow.entity]
+            for key in table.foreign_keys:
+                fields = [field for column in key.columns if (field := field_of(flow, column))]
+                followed = [known[field] for field in fields if field in known]
+                for parent, _ in by_table.get(key.table, ()) if set(fields) - loose.keys() else ():
+                    if any(self._misses_people(topic, flow.entity, parent.entity, followed) for topic in TOPICS):
+                        yield flow, key, parent.entity
+
+    def _misses_people(self, topic: Topic, child: str, parent: str, followed: list[str]) -> bool:
+        """A reference that leads back to its own table passes no rule on in any case."""
+        people = partial(self._lineage.people, topic)
+        is_cycle = child in self._lineage.ancestors(topic, parent)
+        return not is_cycle and bool(people(parent).difference(*map(people, followed)))
 
     def _harm(self, child: Flow, parent: str) -> str:
         if is_local(self._config, parent):
