@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache
 
+from crdtsync.hub.config.lineage import closure
 from crdtsync.hub.connector import Connector, Problem
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.spec import Entity, Findings, Flow, HubConfig
 
 ADVICE = "Remove one of the two."
@@ -82,16 +85,34 @@ def unfit_flows(config: HubConfig, connector: Connector) -> Iterator[Problem]:
 def related_tables(config: HubConfig, connector: Connector) -> Iterator[Problem]:
     """The partitioned flows that write to a table with a foreign key to or from another flow's.  It connects.
 
-    Partitions write independently, so a parent's deletion could cascade to a row that another has yet to move.
+    Partitions write independently, so a parent's deletion could cascade to a row that another has yet to move.  And
+    the rows of a cascade are saved in the parent's partition, where `hub forget` would not look for them.  That also
+    rules out a cascade that passes through tables without a flow, or ends in one that is only read.
     """
     divided = {name for name, entity in config.entities.items() if entity.is_partitioned}
-    writers = [flow for flow in connector.flows if flow.outbound and flow.deliver == "state"]
-    if not (connector.can("catalogue") and any(flow.entity in divided for flow in writers)):
+    flows = [flow for flow in connector.flows if flow.deliver == "state"]
+    is_concerned = any(flow.outbound for flow in flows) and any(flow.entity in divided for flow in flows)
+    if not (is_concerned and connector.can("catalogue")):
         return
-    tables = [(flow, table) for flow in writers if (table := connector.catalogue().table(flow.resource)) is not None]
+    table_named = cache(connector.catalogue().table)
+    tables = [(flow, table) for flow in flows if (table := table_named(flow.resource)) is not None]
     for child, table in tables:
-        referred = {key.table for key in table.foreign_keys}
-        for parent in (flow for flow, other in tables if other.name in referred):
+        referred = {key.table for key in table.foreign_keys if child.outbound}
+        related = referred | _cascading_into(table, table_named)
+        for parent, other in (each for each in tables if each[0].outbound and each[1].name in related):
             if flow := next((each for each in (child, parent) if each.entity in divided), None):
-                tie = f"the table {child.resource} has a foreign key to {parent.resource}"
+                tie = f"a deletion in {parent.resource} cascades to the table {child.resource}"
+                if other.name in referred:
+                    tie = f"the table {child.resource} has a foreign key to {parent.resource}"
                 yield Problem(f"{flow.entity} cannot have `partitions`: {tie}. {ADVICE}", flow, "entity")
+
+
+def _cascading_into(table: TableDefinition, table_named: Callable[[str], TableDefinition | None]) -> set[str]:
+    """Return the tables whose deletions delete or change rows of this one, over any number of steps."""
+
+    def deleting(name: str) -> list[str]:
+        found = table_named(name)
+        return [key.table for key in found.foreign_keys if key.on_delete == "CASCADE"] if found else []
+
+    parents = (key.table for key in table.foreign_keys if key.on_delete not in ("NO ACTION", "RESTRICT"))
+    return {name for parent in parents for name in closure(parent, deleting)}
