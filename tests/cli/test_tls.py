@@ -199,5 +199,3 @@ def test_inspect_prints_a_table(pki: Path, capsys: pytest.CaptureFixture[str]) -
     assert main(["tls", "inspect", str(pki / "ca.crt"), str(pki / "ca.key")]) == 0
     shown = capsys.readouterr().out
     assert "VERDICT" in shown and "good" in shown and "every user of this machine can read it" in shown
-
-

@@ -184,9 +184,7 @@ def test_a_group_can_use_the_protocol_in_which_the_broker_assigns_partitions(moc
 
 
 def test_a_group_that_does_not_answer_is_reported(connect):
-    source = connect(
-        text("127.0.0.1:1", flow("in", "topic"), settings=JOIN + '\ngroup = "g"\ntimeout = "1ms"')
-    )
+    source = connect(text("127.0.0.1:1", flow("in", "topic"), settings=JOIN + '\ngroup = "g"\ntimeout = "1ms"'))
     with closing(Member(source.settings, source.folder)) as member, pytest.raises(Unavailable, match="does not answer"):
         member.join(["topic"])
         until(member.poll, SECONDS)

@@ -27,7 +27,7 @@ def errors(database, tmp_path):
 
     def find(reference, extra="", own=(), level="error"):
         tables = (
-            "CREATE TABLE shelf (id text PRIMARY KEY)",
+            "CREATE TABLE shelf (id text PRIMARY KEY, code text UNIQUE)",
             f"CREATE TABLE box (id text PRIMARY KEY, shelf {reference})",
         )
         for name in "main", "branch":
@@ -74,3 +74,29 @@ def test_whatever_else_keeps_foreign_keys_on_is_named_with_its_remedy(errors, ob
     warnings = [each for each in errors(reference, own=OBSTACLES[obstacle], level="warning") if obstacle in each]
     assert len(warnings) == (reference != "text")
     assert all("dead letter" in each and "Drop that foreign key" in each for each in warnings)
+
+
+@pytest.mark.parametrize("column", ["id", "code"])
+@pytest.mark.parametrize("obstacle", ["", "rate", "table"])
+def test_a_cascade_from_a_unique_value_into_a_key_needs_foreign_keys_off(errors, column, obstacle):
+    reference = f"text, FOREIGN KEY (id) REFERENCES shelf ({column}) ON UPDATE CASCADE"
+    own = ["CREATE TABLE note (shelf text REFERENCES shelf)"] if obstacle == "table" else []
+    found = errors(reference, "rate = 10" if obstacle == "rate" else "", own)
+    assert len(found) == bool(column == "code" and obstacle)
+    assert all("A change of shelf.code cascades into the key of box" in each for each in found)
+
+
+@pytest.mark.parametrize("divided", ["shelf", "box"])
+@pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
+def test_no_cascade_may_connect_a_table_with_partitions_to_another(database, tmp_path, divided, action):
+    """`hub forget` would miss a box that was saved with its shelf, in another partition."""
+    database("sqlite", "branch").run(
+        "CREATE TABLE shelf (id text PRIMARY KEY)",
+        f"CREATE TABLE board (id text PRIMARY KEY, shelf text REFERENCES shelf ON DELETE {action})",
+        "CREATE TABLE box (id text PRIMARY KEY, board text REFERENCES board ON DELETE CASCADE)",
+    )
+    text = FILE.replace(f"[entities.{divided}]", f"[entities.{divided}]\npartitions = 2")
+    (tmp_path / "hub.toml").write_text(text + "".join(FLOW.format("copy", each, "out") for each in ("shelf", "box")))
+    found = [row["message"] for row in check(tmp_path / "hub.toml") if row["system"] == "copy"]
+    refusal = f"{divided} cannot have `partitions`: a deletion in shelf cascades to the table box."
+    assert any(refusal in each for each in found) == (action == "CASCADE"), found

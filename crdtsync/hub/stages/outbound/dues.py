@@ -84,7 +84,7 @@ class RelatedFlows(Protocol):
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         """Take the rows that are to stay out of the reach of moves and removals, which are by their rows' keys.
 
-        Returns the removals that must not be sent, each with its refusal or with the record that gets the row.
+        Returns those that must not be sent, each with its refusal or with the record that gets the row.
         """
 
 

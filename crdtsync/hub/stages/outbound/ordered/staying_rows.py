@@ -12,6 +12,9 @@ still refer to the parent, and each is compared with its record.  Before a remov
 | is any other, or the row could not be spared                | the removal is refused, and is tried again           |
 
 A row of a table without a key cannot be followed, so it is deleted and inserted again.  That also precedes a move.
+
+A move is refused if it would cascade into the keys of a one-way flow that hold only a part of the parent's key.  Those
+keys do not say which rows the move takes along, so the flow's waiting writes would reach the wrong ones.
 """
 
 from __future__ import annotations
@@ -82,13 +85,15 @@ class StayingRows:
     def make_way(self, flow: str, batch: Mapping[str, Item]) -> Steps[Mapping[str, RowRecipient | Result]]:
         parent, table = self._deliveries[flow], self._tables[flow]
         writes = {key: item.write for key, item in batch.items() if not (item.error or item.write.erase)}
+        refused = self._untraceable_moves(flow, writes)
+        writes = {key: write for key, write in writes.items() if key not in refused}
         followers = (each for each in table.followers if each not in table.cascades_by_value)
         if keyless := [each for each in followers if self._deliveries[each[0]].flow.is_keyless]:
             moves = {key: write.previous for key, write in writes.items() if write.previous}
             self._before_moves(parent, keyless, moves)
         removals = {key: write.key_data for key, write in writes.items() if write.deleted}
         if not (rows := self._find(parent, table.cascades, removals)):
-            return {}
+            return refused
         parents = self._rows_of(parent, {row.parent for row in rows if row.parent})
         without_parent_row = [row for row in rows if row.parent and row.parent not in parents]
         recipients = self._recipients(parent, without_parent_row, removals)
@@ -98,7 +103,23 @@ class StayingRows:
             else:
                 yield from self._redirect(child, [row for row in some if row.parent in parents], parents, removals)
         left = self._find(parent, table.cascades, removals)
-        return {**{row.leaving: _refusal(row) for row in left}, **recipients}
+        return {**refused, **{row.leaving: _refusal(row) for row in left}, **recipients}
+
+    def _untraceable_moves(self, flow: str, writes: Mapping[str, Write]) -> dict[str, Result]:
+        """Return the refusals of the moves that would carry rows which `CarriedRows` cannot follow."""
+        refused, followed = dict[str, Result](), self._tables.key_holders(flow)
+        for column in self._tables[flow].key:
+            holders = (self._deliveries[name] for name in self._tables.key_holders(flow, (column,)))
+            for child in (each.flow for each in holders if not each.route.two_way and each.flow.name not in followed):
+                reason = (
+                    f"A foreign key would also change keys of {child.resource}, and the hub cannot tell which. Give "
+                    "both flows the same `tier` and `schedule` and no `rate`, and remove whatever keeps foreign keys "
+                    "on, which `crdtsync hub check` names."
+                )
+                for key, write in writes.items():
+                    if write.previous and write.previous.get(column) != write.key_data.get(column):
+                        refused[key] = Result("rejected", reason, curable=True)
+        return refused
 
     def _before_moves(self, parent: Delivery, keyless: list[tuple[str, Reference]], moves: Mapping[str, Data]) -> None:
         """A row that the target's own application has added means the parent that it has there."""

@@ -143,9 +143,12 @@ class Tables:
             pending += children
         return found
 
-    def key_holders(self, flow: str) -> dict[str, list[tuple[int, ...]]]:
-        """The other flows whose keys change with this one's, each with the positions at which they hold it."""
-        reached = [(flow, self[flow].key)]
+    def key_holders(self, flow: str, part: tuple[str, ...] = ()) -> dict[str, list[tuple[int, ...]]]:
+        """The other flows whose keys hold this one's, or a `part` of its columns, and change with it.
+
+        Each comes with the positions at which it holds them.
+        """
+        reached = [(flow, part or self[flow].key)]
         for parent, columns in reached:  # which grows
             for child, reference in self[parent].followers:
                 pairs = dict(zip(reference.referenced, reference.columns, strict=False))
