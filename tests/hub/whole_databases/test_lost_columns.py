@@ -1,10 +1,14 @@
 """A two-way copy drops a column that its source keeps."""
 
 import re
+from contextvars import ContextVar
 
 import pytest
 
+from crdtsync.hub.connectors.sqlite.database import Database
+from crdtsync.hub.connectors.sqlite.follower import Follower
 from crdtsync.hub.operations import letters, views
+from crdtsync.hub.rules.migrations.tracker import Tracker
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
@@ -321,6 +325,42 @@ def test_an_update_that_empties_a_column_beside_a_migration_asks_nothing(site):
     target.run("UPDATE item SET size = NULL", "CREATE TABLE own (n int)", "CREATE INDEX names ON item (name)")
     site.start()
     both_keep(site, [(1, "a", None), (2, "b", None)])
+
+
+def calls_in_comparisons(monkeypatch, name):
+    """Return a list of the calls that a method of `Database` gets while the hub compares tables with their models."""
+    calls, is_comparing = [], ContextVar("is_comparing", default=False)
+    compare, method = Tracker._compare, getattr(Database, name)
+
+    def comparing(*arguments):
+        is_comparing.set(True)
+        compare(*arguments)
+        is_comparing.set(False)
+
+    def noting(*arguments):
+        if is_comparing.get():
+            calls.append(arguments)
+        return method(*arguments)
+
+    monkeypatch.setattr(Tracker, "_compare", comparing)
+    monkeypatch.setattr(Database, name, noting)
+    return calls
+
+
+@pytest.mark.parametrize(("cleared", "method"), [(1, "reading"), (200, "_connect")])
+def test_the_log_does_not_wait_for_a_look_at_each_new_row_after_a_migration(site, monkeypatch, cleared, method):
+    """While the change table has all rows of a table, any of its columns could have been added again."""
+    monkeypatch.setattr(Follower, "_prune", lambda *_: None)
+    source, target = start_peers(site, SQLITE)
+    target.run("INSERT INTO item VALUES " + ", ".join(f"({number}, 'n', {number})" for number in range(3, 201)))
+    has(source, "SELECT count(*) FROM item", [(200,)])
+    site.stop()
+    target.run(f"UPDATE item SET size = NULL WHERE id <= {cleared}", "CREATE TABLE own (n int)")
+    calls = calls_in_comparisons(monkeypatch, method)
+    site.start()
+    has(source, "SELECT count(size) FROM item", [(200 - cleared,)])
+    assert 0 < len(calls) < 50
+    ends_well(site)
 
 
 @pytest.mark.parametrize(("kinds", "pause"), [(SQLITE, 0), (SQLITE, 10), (POSTGRES, 0), (MARIADB, 0)])

@@ -5,7 +5,7 @@ No trigger fires for that.  So such a column has only its default, except in the
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from typing import Any
 
@@ -28,23 +28,34 @@ class BlankColumns:
         with self._database.reading() as db:
             layout = layout_of(db, self._table)
         for name, column in reversed(layout.columns.items()) if set(self._key) <= layout.columns.keys() else ():
-            if name not in self._key and not column.generated and self._is_blank(layout, name):
-                yield BlankColumn(name, partial(self._is_unchanged_and_blank, layout, name))
-            elif not (is_rebuilt or column.generated):
-                return
+            valued = None if name in self._key or column.generated else self._changed_rows_with_value(layout, name)
+            if valued is None:
+                if not (is_rebuilt or column.generated):
+                    return
+            elif self._has_blank_row(layout, name):
+                yield BlankColumn(name, partial(self._is_unchanged_and_blank, layout, name, valued))
 
-    def _is_blank(self, layout: Layout, name: str) -> bool:
+    def _changed_rows_with_value(self, layout: Layout, name: str) -> set[Row] | None:
+        """Return their keys, or None if a row without a recorded change has a value too."""
         query = f"SELECT {quoted(self._key)} FROM {quote(self._table)} WHERE {_has_value(layout, name)}"
         with self._database.reading() as db:
             changes = ChangeTable(db, self._system)
             recorded = db.one(f"SELECT count(*) FROM {changes.table}") if changes.exists else 0
             if db.rows(f"{query} LIMIT 1 OFFSET ?", recorded):  # which spares reading the changes
-                return False
+                return None
             keys = db.rows(query)
-        return all(key in self._last_changes for key in keys)
+        return set(map(_as_texts, keys)) if all(key in self._last_changes for key in keys) else None
 
-    def _is_unchanged_and_blank(self, layout: Layout, name: str, key: Mapping[str, Any], version: float) -> bool:
+    def _has_blank_row(self, layout: Layout, name: str) -> bool:
+        with self._database.reading() as db:
+            return bool(db.rows(f"SELECT 1 FROM {quote(self._table)} WHERE NOT ({_has_value(layout, name)}) LIMIT 1"))
+
+    def _is_unchanged_and_blank(
+        self, layout: Layout, name: str, valued: set[Row], key: Mapping[str, Any], version: float
+    ) -> bool:
         values = layout.key_values({column: key.get(column) for column in self._key})
+        if _as_texts(values.values()) in valued:  # as is nearly every row after an import.  The stream waits meanwhile
+            return False
         conditions = [*(f"{quote(column)} = ?" for column in values), f"NOT ({_has_value(layout, name)})"]
         query = f"SELECT {quoted(self._key)} FROM {quote(self._table)} WHERE {' AND '.join(conditions)}"
         with self._database.reading() as db:
@@ -65,6 +76,11 @@ class BlankColumns:
                     for row in db.rows(f"SELECT seq, {slots} {recorded} AND layout = ?", layout):
                         found[row[1:]] = max(row[0], found.get(row[1:], 0))
         return found
+
+
+def _as_texts(key: Iterable[Any]) -> Row:
+    """A record's key has a number as a text."""
+    return tuple(map(str, key))
 
 
 def _has_value(layout: Layout, name: str) -> str:

@@ -19,7 +19,7 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition, one_look
 from crdtsync.hub.kit.migrations import Migrating
 from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.rules.ids.enforced import EnforcedKeys, may_need_keys
@@ -347,7 +347,8 @@ class Tracker:
             before = load_models(self._store, self._system)
             now, flows, mark = Reading(self._config, self._system, catalogue, before).models(holds.mark)
             look = _Look(before, now, flows, holds, list(namings))
-            self._compare(look, catalogue if mark != holds.mark else None)
+            with one_look(catalogue):
+                self._compare(look, catalogue if mark != holds.mark else None)
             self._note_fills(look, catalogue)
             self._hold_for_references(look)
             self._hold_for_shared_keys(look, catalogue)
