@@ -156,6 +156,17 @@ def test_a_wait_ends_without_progress_and_a_log_shows_how_far_it_got(monkeypatch
     assert "Settling: 1,999 of 2,000 products" in console.file.getvalue()
 
 
+def test_a_wait_goes_on_while_a_later_check_gets_closer():
+    products = [3]
+
+    def check_products():
+        products[0] = max(products[0] - 1, 0)
+        return Standing("products", 3, products[0])
+
+    checks = [lambda: Standing("orders", 1, int(products[0] > 0)), check_products]
+    assert wait_for(checks, lambda *_: None, lambda: None, hold=0, patience=0)
+
+
 @pytest.mark.parametrize("arguments", ["shop --lines 0", "shop --lines 5 --full", "--rows 5 shop", "shops"])
 def test_usage_error_exits_2(arguments):
     assert main(["demo", *arguments.split()]) == 2

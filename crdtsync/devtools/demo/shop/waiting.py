@@ -31,7 +31,7 @@ def wait_for(
     """Whether all checks came to pass, and went on passing for `hold` seconds.
 
     A look ends at the first check that fails, so list the cheap ones first.  The wait ends once no check has got closer
-    for `patience` seconds.
+    for `patience` seconds.  The last look takes all checks, since a slow hub may be busy with another system.
     """
     closest = [math.inf] * len(checks)
     improved = differed = time.monotonic()
@@ -42,9 +42,10 @@ def wait_for(
             standing = check()
             if standing.wrong + standing.gap < closest[index]:
                 closest[index], improved = standing.wrong + standing.gap, time.monotonic()
-            if standing.wrong:
+            if standing.wrong and passes:
                 advance(standing.what, max(standing.total - standing.wrong, 0), standing.total)
                 differed, passes = time.monotonic(), False
+            if not passes and began - improved <= patience:
                 break
         if passes and began - differed >= hold:
             return True
