@@ -124,7 +124,8 @@ class Connector(Defaults):
     is_shop: ClassVar[bool] = False
     """Set it if the system has the resources of a shop's orders. See docs/guide/hub-orders.md."""
     overwrites_levels: ClassVar[bool] = False
-    """Set it if stock levels are written without compare-and-set, so that a write can erase a sale of that moment."""
+    """Set it if stock levels are written without compare-and-set, so that a write can erase a sale of that moment.
+    The result `"stale"` must then mean that the level was not sent."""
     keeps_only_copies: ClassVar[bool] = False
     """Set it if the system holds only copies of the hub's records, as a cache or a search index does. The hub normally
     saves a target's row before deleting it, so that the deletion can be undone. With this flag, it does not save the

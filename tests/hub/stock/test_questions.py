@@ -13,7 +13,7 @@ from crdtsync.hub.store import state
 from tests.hub.stock.shop import Webshop
 from tests.hub.stock.test_locations import FIELDS, MIRROR, WAREHOUSE, levels
 from tests.hub.stock.test_unexplained import file, stocked  # noqa: F401
-from tests.hub.stock.world import shop_flows
+from tests.hub.stock.world import ERP, shop_flows
 
 
 @pytest.fixture
@@ -140,6 +140,30 @@ def test_a_sale_that_a_write_has_erased_is_not_booked_as_a_gain(world, shop, mon
     assert (world.level(), "may have erased a sale" in conflict["cause"]) == (58, True)
     world.resolve(conflict["id"], side="hub")
     assert (world.level(), shop.level("A")) == (58, 58)
+
+
+def test_an_erased_sale_is_corrected_although_a_write_of_two_fields_was_stale(start, shop, monkeypatch):
+    monkeypatch.setattr(Webshop, "overwrites_levels", True)
+    mapped = shop_flows("shop", 'map = { stock = "stock", title = "title" }')
+    world, write = start(f'[entities.item.fields]\nstock = "ledger"\n{ERP}{mapped}'), shop.write
+    world.erp("items", sku="A", title="Tea", stock=50)
+    world.sync()
+    settle(world)
+
+    def sell_and_overwrite(item):
+        monkeypatch.setattr(shop, "write", write)
+        shop.sell("A", 2)
+        return write(dataclasses.replace(item, known={}))
+
+    monkeypatch.setattr(shop, "write", sell_and_overwrite)
+    world.erp("receipts", sku="A", amount=10)
+    world.deliver()
+    shop.sell("A", 3)
+    world.erp("receipts", sku="A", amount=7)
+    world.erp("items", sku="A", title="Green tea", stock=50)
+    world.deliver()
+    settle(world)
+    assert (world.level(), shop.level("A"), world.conflicts()) == (62, 62, [])
 
 
 def test_by_default_a_cancellation_that_a_write_has_erased_is_asked_about(request, shop, monkeypatch):

@@ -172,7 +172,8 @@ class LevelWrites:
             if sent is None:  # `follow` ends the account once the system has no level
                 continue
             if name in accounts and type(known) is int and not intent.creates:
-                _note_write(accounts[name], intent, result, sent - known, None if found is None else found - known, now)
+                gained = None if found is None else found - known
+                self._note_write(accounts[name], intent, result, sent - known, gained, now)
                 accounts[name].basis = basis_of(record, link, name)
                 if self._route.traits.overwrites_levels:
                     second = int((result.event and result.event.time) or now)
@@ -189,19 +190,22 @@ class LevelWrites:
             self.accounts.save(work, record)
         self.note(record.key, self.accounts.follow(work, record))
 
+    def _note_write(
+        self, account: Account, intent: Intent, result: Result, change: int, found: int | None, now: float
+    ) -> None:
+        """`change` is what the write was to add to the level, and `found` what the level has gained by the answer."""
+        # Without compare-and-set, only the read before a write can find it stale.
+        is_unsent = result.status == "stale" and self._route.traits.overwrites_levels
+        if result.status == "ok" or result.overtaken:
+            account.note_written(change, now)
+            if found is not None and found != change and not result.overtaken:  # the system's own form of the level
+                account.add_doubt(found - change, now)
+        elif found and len(intent.values) > 1 and not (intent.failed or is_unsent):  # a part may have been applied
+            account.add_doubt(change, now)
+        if intent.failed:  # even if the repeat was applied, since a sale may have restored the level that it compared
+            account.add_doubt(change, now).is_of_write = True
+
 
 def _may_have_created(intent: Intent, result: Result) -> bool:
     """A first attempt is stale if it finds the product.  One that was rejected may have created a part of it."""
     return result.status != "stale" or result.overtaken or intent.failed
-
-
-def _note_write(account: Account, intent: Intent, result: Result, change: int, found: int | None, now: float) -> None:
-    """`change` is what the write was to add to the level, and `found` what the level has gained by the answer."""
-    if result.status == "ok" or result.overtaken:
-        account.note_written(change, now)
-        if found is not None and found != change and not result.overtaken:  # the system's own form of the level
-            account.add_doubt(found - change, now)
-    elif found and len(intent.values) > 1 and not intent.failed:  # a part may have been applied
-        account.add_doubt(change, now)
-    if intent.failed:  # even if the repeat was applied, since a sale may have restored the level that it has compared
-        account.add_doubt(change, now).is_of_write = True
