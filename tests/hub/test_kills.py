@@ -189,8 +189,11 @@ class Traffic:
     def cancel(self, *_):
         if self.orders:
             order, sku, quantity = self.orders.pop(self.random.randrange(len(self.orders)))
-            self.shop.cancel(order)
+            self.cancel_in_shop(order, sku)
             self.expected[sku]["stock"] += quantity
+
+    def cancel_in_shop(self, order, sku):
+        self.shop.cancel(order)
 
     def sell_at_till(self, sku, number):
         self.unacknowledged.append({"id": number, "sku": sku, "amount": number % 7 + 1})

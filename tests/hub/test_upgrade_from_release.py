@@ -161,6 +161,31 @@ class Member:
             return sum(is_settled(row.value) for row in store.bucket.items(state.merged_prefix(entity)))
 
 
+class WooCommerceTraffic(kills.Traffic):
+    """Cancels each order just after a write of its product, and so never between the hub's read and its write.
+
+    That write would erase the returned units, and by default only a person may raise the level again.  Sales do race
+    with the writes, since the hub corrects a level that is too high.
+    """
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._to_cancel, self._handle = {sku: [] for sku in kills.SOLD}, self.shop.handle
+        self.shop.handle = self._handle_and_cancel
+
+    def cancel_in_shop(self, order, sku):
+        with self.shop.lock:
+            self._to_cancel[sku].append(order)
+        self.reprice(sku, next(self.numbers))  # so that a write follows
+
+    def _handle_and_cancel(self, request):
+        before, response, after = self.shop.products(), self._handle(request), self.shop.products()
+        for sku, orders in self._to_cancel.items():
+            while orders and before.get(sku) != after.get(sku):
+                self.shop.cancel(orders.pop())
+        return response
+
+
 @contextmanager
 def shop_and_databases(folder, erp, stand_in=WooCommerceStandIn):
     """(traffic, copy, a function that writes a hub file)."""
@@ -187,7 +212,8 @@ def shop_and_databases(folder, erp, stand_in=WooCommerceStandIn):
             return folder / f"{name}.toml"
 
         shop.webhook_url = f"http://127.0.0.1:{port}/hooks/shop"
-        yield kills.Traffic(erp, shop, f"http://127.0.0.1:{port}/hooks/till", 0), copy, write_file
+        traffic = WooCommerceTraffic if stand_in is WooCommerceStandIn else kills.Traffic
+        yield traffic(erp, shop, f"http://127.0.0.1:{port}/hooks/till", 0), copy, write_file
 
 
 @pytest.fixture(params=["sqlite", "postgres"])
