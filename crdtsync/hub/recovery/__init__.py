@@ -80,5 +80,4 @@ Any other table has kept its base, so each difference is its own edit, at an unk
    |------------------------|-------------------------------------------------------------------------------|
    | `questions`            | asks about a table's missing rows                                             |
    | `reports`              | says in the status, and to `reconcile`, what is being recovered               |
-   | `doubled_rows`         | reports the rows that a table without a key may have twice                    |
 """

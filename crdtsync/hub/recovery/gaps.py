@@ -105,7 +105,7 @@ class Gaps:
         if gap.kind == "failover" and self._scanned_at:  # the connector knows only how far the stream has read
             gap = Gap(MAY_LACK_SCANNED, "restored", gap.resource)
         reason = self._config.redact(gap.reason)
-        if not (gap.resource or gap.is_log_whole):
+        if has_lost_log := not (gap.resource or gap.is_log_whole):
             with self._lock:
                 self._moves.note_gap()
         if gap.kind == "restored" and read_until < self._moved_at:
@@ -122,6 +122,7 @@ class Gaps:
                     gap.kind,
                     reason,
                     lacks_base=self._may_hide_writes(flow, gap, read_until),
+                    may_hide_updates=has_lost_log and flow.is_keyless and self._config.two_way(flow),
                     is_replaced=gap.is_replaced,
                     is_log_whole=gap.is_log_whole,
                     is_only_of_table=bool(gap.resource),

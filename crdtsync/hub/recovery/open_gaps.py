@@ -23,6 +23,7 @@ HIDING_EDITS = frozenset(("lost", "failover", "restored"))  # the kinds after wh
 WITHIN_TRANSACTIONS = frozenset(("emptied", "cascaded"))  # the kinds that stand for a part of a logged transaction
 COMPARED = state.ROOT + "compared-gaps/"  # + flow: the last gap after which its rows have gone to `rule.py`
 WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
+LACKS_ROWS = "A table without a key has lost rows, and its new rows may be the same ones with other values."
 
 
 class OpenGap(Struct):
@@ -32,7 +33,8 @@ class OpenGap(Struct):
     kinds: list[GapKind]
     reason: str
     since: float
-    lacks_base: bool = True  # it may hide writes of the hub that no link knows of, as may a gap that 0.7.0 has stored
+    lacks_base: bool = True  # see `rule.py`.  A gap that 0.7.0 has stored may hide unknown writes of the hub
+    may_hide_updates: bool = False  # of a two-way table without a key, until it is known whether that lacks rows
     is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
     state_time: float = 0  # if the hub was restored: when its state was last current
     transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
@@ -88,6 +90,7 @@ def note_gap(
     reason: str,
     *,
     lacks_base: bool = False,
+    may_hide_updates: bool = False,
     is_replaced: bool = False,
     is_log_whole: bool = False,
     is_only_of_table: bool = False,
@@ -109,6 +112,7 @@ def note_gap(
     gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
     gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
     gap.state_time = earlier.state_time or state_time
+    gap.may_hide_updates = earlier.may_hide_updates or may_hide_updates
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 
@@ -139,6 +143,13 @@ def note_older_dump(store: State, flow: str, offer: Allowance) -> None:
         reason = f"{gap.reason} {WENT_BACK} If it is still being loaded, wait for the end before you answer."
         gap = replace(gap, id=store.clock.unique_id(), reason=reason, is_older_dump=True, offer=offer)
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
+
+
+def note_lost_rows(store: State, flow: str, gap: OpenGap, *, has_lost_rows: bool) -> None:
+    """Settle `may_hide_updates`, unless a further gap has come.  Hold the pipeline's lock."""
+    if open_gap(store, flow) == gap:
+        gap = replace(gap, lacks_base=True, reason=f"{gap.reason} {LACKS_ROWS}") if has_lost_rows else gap
+        store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, may_hide_updates=False)))
 
 
 def copy_gap(store: State, former: str, flow: str) -> None:

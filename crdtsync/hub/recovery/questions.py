@@ -234,8 +234,6 @@ class Questions:
             return self._with_load(replace(earlier, gap=self._gap_id))
         self._remember_answer()  # it may have come during this pass
         for row in flow_conflicts.open_conflicts_of(self._store, self._flow.name, *KINDS):
-            if row["kind"] == "gap" and row.get("why"):
-                continue  # it reports what a pass has found, and no further one can settle that
             reason = "A new conflict replaces it." if held else f"{self._flow.system} agrees with the hub again."
             reason = "The table is being loaded again." if is_waiting else reason
             flow_conflicts.lapse(self._store, row["id"], reason)

@@ -16,7 +16,7 @@ from crdtsync.hub.recovery.finder import RecoveringFinder
 from crdtsync.hub.recovery.held_rows import ANSWERING, UNDECIDED
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.observer import ForgottenRows, Observer, is_observed
-from crdtsync.hub.recovery.open_gaps import OpenGap, compared_gap, note_former_keys, open_gap
+from crdtsync.hub.recovery.open_gaps import OpenGap, compared_gap, note_former_keys, note_lost_rows, open_gap
 from crdtsync.hub.recovery.restored_tables import RestoredTable
 from crdtsync.hub.rules.extension import Reader
 from crdtsync.hub.stages.edits.records import RecordReader
@@ -41,6 +41,9 @@ class RecoveringReader:
         arrival, gap = reading.arrival, open_gap(work.state, self._flow.name)
         if gap and is_observed(self._route, gap):
             return self._observe(work, reading, gap)
+        if gap and gap.may_hide_updates and self._deletes_unknown_row(work, reading):
+            note_lost_rows(work.state, self._flow.name, gap, has_lost_rows=True)
+            return self.take(work, reading)
         if cause := self._cause_of_whole_hold(work):
             return self._reader.take(work, reading, Observer(self._route, knows_base=not cause.lacks_base))
         if gap is None and (restore := _unanswered_restore(work, self._route)):
@@ -78,6 +81,12 @@ class RecoveringReader:
         names = (each.flow.name for each in self._readers)
         gaps = (open_gap(work.state, name) or compared_gap(work.state, name) for name in names)
         return next((gap for gap in gaps if gap and gap.lacks_base), None) or compared_gap(work.state, self._flow.name)
+
+    def _deletes_unknown_row(self, work: Work, reading: Reading) -> bool:
+        """Such a row may be the new form of a known one, and so may the row that an update turns it into."""
+        if not (reading.key and reading.arrival.event.deleted):
+            return False
+        return not work.link(work.record(self._flow.entity, reading.key), self._route.link_prefix).may_exist
 
     def _awaits_joining(self, work: Work, reading: Reading, gap: OpenGap) -> bool:
         """Return whether a logged update is about a new row that may be a missing one.  Follow it to another key."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-from collections import deque
 from contextlib import suppress
 
 from crdtsync.hub.connector import Event
@@ -14,9 +13,14 @@ from crdtsync.hub.records.places import Places, present_key
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.changed_keys import find_similar_rows
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
-from crdtsync.hub.recovery.doubled_rows import report_doubles
 from crdtsync.hub.recovery.link_notes import LinkNotes
-from crdtsync.hub.recovery.open_gaps import WITHIN_TRANSACTIONS, OpenGap, note_former_keys, note_older_dump
+from crdtsync.hub.recovery.open_gaps import (
+    WITHIN_TRANSACTIONS,
+    OpenGap,
+    note_former_keys,
+    note_lost_rows,
+    note_older_dump,
+)
 from crdtsync.hub.recovery.questions import Questions
 from crdtsync.hub.recovery.remainders import Remainders
 from crdtsync.hub.recovery.rollbacks import LoadedTable
@@ -24,6 +28,7 @@ from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.safety.verification.source_pass import SourcePass, Suspects
+from crdtsync.hub.spec import COPIES
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.steps import Steps
@@ -62,8 +67,6 @@ class SourceRecovery(SourcePass):
         self._computed_columns = ComputedColumns(job.pipeline, self._flow, gap)
         self._may_hide_key_changes = route.exact and gap.lost_at > 0 and not self._flow.is_keyless
         self._unknown: list[Mismatch] = []  # the missed rows that may be missing ones under another key
-        self._taken: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # the last keys of rows that the pass has taken
-        self._gone: deque[str] = deque(maxlen=HELD_ROWS_MAX)  # and of those that it has missed
         self._is_load_unjudged = gap.loaded_at > 0
         self._remainders: Remainders | None = None
 
@@ -83,17 +86,30 @@ class SourceRecovery(SourcePass):
         if self._gap.may_have_gone_back:
             yield from await_merges(self._job)
         self._job.pipeline.follow_renames()
+        if self._gap.may_hide_updates:
+            yield from self._look_for_lost_rows()
+            raise Abandoned  # the next pass takes the new rows, or leaves the table to `rule.py`
         yield from self._finish_moves()
         yield from self._judge_listed()
         if self._has_met_rename:
             raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
         yield from self._note_needless_deletions()
-        if self._flow.is_keyless and self._side.route.two_way:
-            report_doubles(self._job.pipeline, self._side.route, self._gap, self._taken, self._gone)
         if self._comparison.unjudged:
             self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
             self.repairs.has_queued = True  # so that another pass follows
+
+    def _look_for_lost_rows(self) -> Steps[None]:
+        """A row that the hub has deleted counts until its echo, since a deletion also succeeds if it had changed."""
+        fewer: list[Mismatch] = []
+        for _, mismatches, _ in self._listed():
+            fewer += filter(_has_fewer_copies, mismatches)
+            yield from self._rest(asked_system=True)
+        self._listed_at = self._clock.time()
+        missing = yield from self._missing_keys(with_deleted=True)
+        has_lost_rows = bool(missing) or any(map(self._is_missed, self._compare_again(fewer)))
+        with self._job.pipeline.lock:
+            note_lost_rows(self._job.pipeline.state, self._flow.name, self._gap, has_lost_rows=has_lost_rows)
 
     # -- the hub's own changes of keys
 
@@ -225,7 +241,6 @@ class SourceRecovery(SourcePass):
     def _take_rows(self, rows: list[Mismatch]) -> None:
         """A row that was certainly inserted while the log was lost can clash with another site's, like any new one."""
         rows, outdated = self._remainders.separate(rows) if self._remainders else (rows, [])
-        self._taken.extend(each.key for each in rows)
         self._computed_columns.count(rows, self._comparison.read)
         inserted = {each.key: each.event for each in rows if each.event and self._was_inserted_unlogged(each)}
         super()._take_rows([each for each in rows if each.key not in inserted])
@@ -260,10 +275,6 @@ class SourceRecovery(SourcePass):
     def _may_have_lost_insert(self, mismatch: Mismatch) -> bool:
         return not mismatch.link.synced
 
-    def _delete(self, vanished: dict[str, Vanished]) -> Steps[None]:
-        self._gone.extend(vanished)
-        yield from super()._delete(vanished)
-
     def _note_undeleted(self, left: list[Mismatch], vanished: dict[str, Vanished]) -> None:
         if any(each.link.version > vanished[each.key].version for each in left):
             raise Abandoned  # another node's link has arrived, to which the deletion was too old
@@ -278,8 +289,12 @@ class SourceRecovery(SourcePass):
         if route.two_way and route.exact:
             for keys in self._comparison.absent_before_deletion():
                 self.repairs.note_absence(keys)
-                self._gone.extend(keys)
                 yield from self._rest(asked_system=False)
+
+
+def _has_fewer_copies(row: Mismatch) -> bool:
+    had = row.link.present(COPIES)
+    return row.event is not None and row.link.exists and type(had) is int and row.event.data[COPIES] < had
 
 
 def _is_unknown(mismatch: Mismatch) -> bool:

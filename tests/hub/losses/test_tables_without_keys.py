@@ -1,11 +1,15 @@
 """A table without a key loses its log.  These tests need MariaDB, since SQLite logs what a foreign key changes."""
 
+from contextlib import suppress
+
 import pytest
 
-from crdtsync.hub.operations import views
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.recovery import held_spans
 from crdtsync.hub.safety.verification.verifier import Verifier
+from crdtsync.hub.store.state import GAPS
 from tests.hub.helpers import until
 from tests.hub.servers import mysql
 from tests.hub.whole_databases.copying import TWO_WAYS, become_equal, owned
@@ -56,12 +60,23 @@ def test_a_row_that_is_edited_after_a_cascade_is_not_doubled(cascade, databases,
     mysql.purge_log(mariadb_server.url())
 
     running = hub(text)
-    until(lambda: asks(running) or ((2, "new") in notes_of(target) and is_settled(running)), 60)
-    assert asks(running) or notes_of(source) == notes_of(target) == [(2, "new")]
+    until(lambda: questions(running) and not any(running.pipeline.state.bucket.keys(GAPS)), 60)
+    assert (notes_of(source), notes_of(target)) == ([(2, "new")], [(2, "old")])
+
+    def is_answered():
+        """The target's own cascade may be compared after the first question, which another then replaces."""
+        for question in questions(running):
+            side = question["sides"][0]["system"]  # the source
+            with suppress(NotFound, Rejected):
+                actions.resolve(running.pipeline.state, question["id"], by="test", reason="It is so.", side=side)
+        return notes_of(target) == [(2, "new")] and is_settled(running)
+
+    until(is_answered, 60)
+    assert notes_of(source) == notes_of(target) == [(2, "new")]
 
 
-def asks(running):
-    return any(views.conflicts_of_hub(running.pipeline.state, status="open"))
+def questions(running):
+    return list(views.conflicts_of_hub(running.pipeline.state, status="open"))
 
 
 def is_settled(running):

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
 
 from crdtsync.hub.kit.spelling import split_key
-from crdtsync.hub.recovery import doubled_rows
 from crdtsync.hub.safety.verification.passes import COMMIT_SLACK
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.clock import clock
@@ -21,7 +20,6 @@ from tests.hub.randomised import commands, rows
 from tests.hub.randomised.dialects import literal, quoted
 from tests.hub.randomised.held import HeldRows
 from tests.hub.randomised.journal import shortened
-from tests.hub.randomised.setups import MARIADB
 from tests.hub.randomised.sites import Site
 from tests.hub.randomised.statements import Delete
 
@@ -82,9 +80,6 @@ class Incidents:
             return
         if notices := [each for each in parts if each["kind"] == "gap" and "that no source has" in each["reason"]]:
             self._delete_forgotten_rows(notices)
-            return
-        if warnings := [each for each in parts if each.get("why") == doubled_rows.WHY]:
-            self._close_warnings_of_doubles(warnings)
             return
         kinds = ("removals", "existing") if incident.is_of_hub else ("removals",)
         if repairs := [each for each in parts if each["kind"] in kinds and self._is_of_one_way_copy(each)]:
@@ -177,16 +172,6 @@ class Incidents:
 
     def _rows(self, site):
         return rows.read(site, self._trial.schema)
-
-    def _close_warnings_of_doubles(self, warnings):
-        """The hub cannot tell new rows from doubled ones.  Delete none, so that a doubled row still fails the trial."""
-        trial = self._trial
-        for each in warnings:
-            table = self._table(each["entity"])
-            may_hide_cascades = table.references and any(site.kind == MARIADB for site in trial.writers)
-            assert may_hide_cascades and not table.key, f"No cascade can have doubled a row: {json.dumps(each)}"
-            trial.journal.note("", f"-- {each['reason']} The operator leaves the rows as they are.")
-            assert trial.hub.command("conflicts", "resolve", each["id"], "--side=hub", "--reason", "test").code == 0
 
     def _is_of_one_way_copy(self, conflict):
         return self._sites()[conflict["sides"][0]["system"]] not in self._trial.writers

@@ -88,7 +88,7 @@ def test_the_operator_finds_a_row_whose_tag_is_part_of_a_wider_key(trial, key):
 
 
 @pytest.mark.slow
-def test_the_operator_closes_a_warning_about_doubled_rows_that_are_only_new(mariadb_server, tmp_path):
+def test_the_operator_keeps_the_new_rows_of_both_sites_in_a_table_without_a_key(mariadb_server, tmp_path):
     """Both sites delete one row and insert a new one.  The hub cannot tell that from two edits of the deleted row."""
     setup = Setup((MARIADB, MARIADB), has_incidents=True)
     with trial_of(Plan(1, setup, ()), tmp_path, lambda kind: mariadb_server, 120) as trial:
@@ -109,8 +109,7 @@ def test_the_operator_closes_a_warning_about_doubled_rows_that_are_only_new(mari
         trial.incidents.begin()
         trial.agree()
         closed = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
-        warnings = [each["cause"] for each in closed if each["kind"] == "gap"]
-        assert warnings and all("If they are the same rows" in each for each in warnings)
+        assert {each["kind"] for each in closed} == {"held"}
 
 
 def test_the_operator_frees_a_unique_value_that_its_answers_have_given_to_two_rows(trial):
