@@ -419,8 +419,9 @@ class Flow(Table):
     options: Any = None  # the connector's own keys, as an instance of its `Options`
     fields: dict[str, Field] = {}  # of the entity
     verify: bool = True
-    """Whether the hub regularly compares the system with its records. With `false`, it never reads the system back, and
-    does not check a target's responses to its writes. Use that if the hub may write to the system, but not read it.
+    """Whether the hub regularly compares the system with its records. With `false`, it does not, nor does it check a
+    target's responses to its writes. If the hub may write to the system but not read it, also set
+    `existing = "overwrite"`, or it lists the target's rows before its first write.
     A two-way flow is still compared after a gap, as with `verify_every = 0`."""
     verify_every: Seconds | None = None
     """The pause between the end of one verification and the start of the next. With 0, the flow is verified only after

@@ -76,7 +76,9 @@ def test_shops_get_a_partitioned_table_within_their_limits(database, tmp_path):
     with stand_in(rate=100) as shopify, WooCommerceStandIn() as woo:
         throttled = throttled_requests(shopify)
         text = hub_file(erp) + entity("offer", '"sku"', OFFER)
-        text += shop_system("shopify", shopify) + flow("shopify", "out", "verify = false", "offer")
+        text += shop_system("shopify", shopify) + flow(
+            "shopify", "out", 'verify = false\nexisting = "overwrite"', "offer"
+        )
         text += shop_system("woo", woo) + flow("woo", "out", f"rate = {rate}", "offer")
         file.write_text(text)
         with started(data, "--hub", str(file), "--workers", "2") as node:

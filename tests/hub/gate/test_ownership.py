@@ -5,6 +5,7 @@ import pytest
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.stages.gate.survey import Surveyor
 from tests.hub.gate.site import COLUMNS, effects, insert, items
 from tests.hub.helpers import until
 from tests.hub.whole_databases.databases import has
@@ -18,6 +19,10 @@ ASK = 'existing = "ask"'
 
 def name_of(database, id):
     return database.run(f"SELECT name FROM item WHERE id = {id}")[0][0]
+
+
+def changes(site):
+    return str([entry.change for entry in site.running.pipeline.change_log.entries("item", since=0)])
 
 
 def await_name(database, id, name):
@@ -46,6 +51,30 @@ def test_a_first_copy_asks_about_rows_that_differ_and_adopts_equal_ones(site, ta
     assert site.verify()["shop.item"]["state"] == "verified"
     expected = ["Last", "New"] if side == "hub" else ["Own 1", "Own 2"]
     assert [name_of(site.shop, id) for id in (1, 2, 3, 50)] == [*expected, "Own 3", "Own 50"]
+
+
+def test_a_first_copy_asks_although_its_flow_is_not_verified(site):
+    """The record has changed since its creation, so the row could be the hub's own from an earlier attempt."""
+    site = site()
+    insert(site.erp, [1, 2, 3]), insert(site.shop, [1], "Own"), insert(site.shop, [2])
+    site.start(shop="dry_run = true")
+    until(lambda: "Lamp 1" in changes(site))
+    site.erp.run("UPDATE item SET name = 'New' WHERE id = 1")
+    until(lambda: "New" in changes(site))
+    site.start(shop="verify = false")
+    await_name(site.shop, 3, "Lamp 3")
+    assert name_of(site.shop, 1) == "Own 1"
+    assert effects(site.question("existing")) == [("item", "change", 1)]
+    site.decide("existing", "hub")
+    site.await_equal()
+
+
+def test_a_flow_that_is_not_verified_and_may_overwrite_does_not_list_its_target(site, monkeypatch):
+    monkeypatch.delattr(Surveyor, "_list_some")
+    site = site()
+    insert(site.erp, [1, 2]), insert(site.shop, [1], "Own")
+    site.start(shop='verify = false\nexisting = "overwrite"')
+    site.await_equal()
 
 
 @long

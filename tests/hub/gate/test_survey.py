@@ -70,6 +70,13 @@ def test_a_target_that_cannot_be_listed_waits_if_its_rows_would_need_a_question(
     assert (target.advance(), target.claims.survey().cause, target.claimed()) == (True, cause, KEYS)
 
 
+def test_a_target_that_may_be_closed_to_reading_is_told_how_to_do_without(stages, scripts):
+    target = Target(stages, scripts, "verify = false")
+    target.shop.down = True
+    with pytest.raises(Unavailable, match='set `existing = "overwrite"`'):
+        target.advance()
+
+
 def test_any_other_target_that_cannot_be_listed_counts_as_unsurveyed_until_its_first_copy_ends(stages, scripts):
     target = Target(stages, scripts, 'existing = "overwrite"')
     target.shop.down = True

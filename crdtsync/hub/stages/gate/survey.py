@@ -22,6 +22,10 @@ from crdtsync.hub.store.state import State
 log = logging.getLogger("crdtsync.hub")
 
 STEP_SECONDS = 0.5  # after which the other flows of a database get a turn
+WRITE_ONLY = (
+    "Before its first write, the hub lists the target's own rows. If it may not read them, and may overwrite them, "
+    'set `existing = "overwrite"` on the flow.'
+)
 
 
 class Surveyor:
@@ -51,7 +55,9 @@ class Surveyor:
         except Unavailable as error:
             self._position = None
             if judge(self._flow, Harm(survey.cause, 1, foreign=1)).action != "pass":
-                raise
+                if self._flow.verify:
+                    raise
+                raise Unavailable(f"{error} {WRITE_ONLY}", retry_after=error.retry_after) from error.__cause__ or error
             # It may overwrite any row, and need not wait for a right that its role may never get.
             log.debug("%s: the rows of the target cannot be listed: %s", self._flow.name, type(error).__name__)
             fingerprint = UNSURVEYED

@@ -49,15 +49,15 @@ class Source:
         """It needs the `exchange` if the file has partitions."""
         with closing(new_connector(pipeline.config, system)) as connector:
             methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
-            flows = [flow for flow in connector.flows if flow.verify and not (flow.movements or flow.dry_run)]
+            flows = [flow for flow in connector.flows if not (flow.movements or flow.dry_run)]
             histories = {
                 name for name, route in pipeline.routes.items() if route.keeps_versions and route.is_comparable
             }
             flows = [flow for flow in flows if flow.deliver == "state" or flow.name in histories]
-            self.verified = {flow.name for flow in flows if connector.lists_records(flow)}
-            self.surveyed = (
-                self.verified - histories if connector.can("look_up") else set[str]()
-            )  # before their first write
+            listed = [flow for flow in flows if connector.lists_records(flow)]
+            self.verified = {flow.name for flow in listed if flow.verify}
+            guarded = {flow.name for flow in listed if flow.verify or flow.existing == "ask"}
+            self.surveyed = guarded - histories if connector.can("look_up") else set[str]()  # before their first write
             self._lag = float(connector.lag())
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
         self.gaps, self.slow_reads = self._intake.gaps, self._intake.slow_reads
