@@ -27,6 +27,7 @@ from crdtsync.hub.config.subsets import one_way_filters
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.connectors.messengers import Message, Messenger
+from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import TableDefinition, one_look
@@ -307,6 +308,8 @@ def _system(
             seen = connector.seen_by_check()
             found += [Problem(text, warning=True) for text in foresee(config, None, connector)[1]] if connect else []
             found += foreign_key_problems(config, connector) if connect else []
+            if connect and isinstance(connector, SqlServer) and any(flow.inbound for flow in connector.flows):
+                found += connector.check_mark()
             found += connector.check_fence() if connect and has_leases else []
             if connect and (identity := identify(connector)) is not None:
                 found += mix_ups.shared_tables(config, name, identity, answers)

@@ -14,6 +14,7 @@ from crdtsync.hub.operations.status import status
 from crdtsync.hub.recovery.gaps import SCANNED_AHEAD
 from crdtsync.hub.recovery.restored_hub import RESTORED
 from crdtsync.hub.rules.identity import known
+from crdtsync.hub.stages.core import identity_guard
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names
@@ -340,6 +341,66 @@ def test_a_role_that_may_not_leave_a_mark_works_without(hub, postgres_server, tm
     until_names([copy], "Ada")
     until_healthy(running)
     assert copy("SELECT to_regclass('crdtsync_hubs')") == [(None,)]
+
+
+def reader_of(erp, server):
+    """Return the database as a role sees it that may read the table and the log, and nothing else."""
+    if isinstance(erp, MariaDB):
+        name = erp.url.rpartition("/")[2]
+        erp(f"CREATE USER {name}; GRANT SELECT ON customers TO {name}")
+        erp(f"GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {name}")
+        return MariaDB(erp.name, server.url(name, name))
+    name = erp.dsn.rpartition("/")[2]
+    erp(f"CREATE ROLE {name} LOGIN REPLICATION; GRANT SELECT ON customers TO {name}")
+    erp("REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+    erp("CREATE PUBLICATION crdtsync_erp FOR TABLE customers WITH (publish_via_partition_root = true)")
+    return Postgres(erp.name, server.dsn(name, name))
+
+
+def check_errors(folder, *databases):
+    (folder / "hub.toml").write_text(one_way(*databases))
+    return [row["message"] for row in check(folder / "hub.toml") if row["level"] == "error"]
+
+
+@long
+@pytest.mark.parametrize("site", ["postgres", "mariadb"], indirect=True)
+def test_a_source_without_the_right_to_a_mark_fails_the_check_and_keeps_running(site, hub, monkeypatch):
+    """Without a mark, a dump looks like edits if it is older than the change log, or bypasses the binary log."""
+    monkeypatch.setattr(identity_guard, "REFUSED_SECONDS", 0)
+    erp, copy = site.new("erp").create(), SQLite("copy", site.folder).create()
+    reader = reader_of(erp, site.server)
+    (error,) = check_errors(site.folder, reader, copy)
+    running = hub(one_way(reader, copy))
+    erp.add("Ada")
+    until_names([copy], "Ada")
+    erp(error.rpartition("Run: ")[2])
+    assert "restore" in error and check_errors(site.folder, reader, copy) == []
+    erp.add("Ben")
+    until(lambda: known.load(running.pipeline.state, "erp").left)
+
+
+@long
+@pytest.mark.parametrize("site", ["mariadb"], indirect=True)
+def test_a_read_only_server_needs_no_right_to_a_mark(site):
+    erp, copy = site.new("erp").create(), SQLite("copy", site.folder).create()
+    reader = reader_of(erp, site.server)
+    site.stack.callback(erp, "SET GLOBAL read_only = OFF")
+    erp("SET GLOBAL read_only = ON")
+    assert check_errors(site.folder, reader, copy) == []
+
+
+@long
+@pytest.mark.parametrize("site", ["postgres"], indirect=True)
+def test_the_advice_for_the_mark_spares_subscribers_and_lifts_a_read_only_default(site):
+    erp, copy = site.new("erp").create(), SQLite("copy", site.folder).create()
+    reader = reader_of(erp, site.server)
+    erp("CREATE PUBLICATION everything FOR ALL TABLES")
+    erp(f"ALTER ROLE {erp.dsn.rpartition('/')[2]} SET default_transaction_read_only = on")
+    for error in check_errors(site.folder, reader, copy):
+        erp(error.rpartition("Run: ")[2])
+    assert erp("SELECT relpersistence FROM pg_class WHERE relname = 'crdtsync_hubs'") == [("u",)]
+    reader("INSERT INTO crdtsync_hubs VALUES ('hub', 'erp', 1)")
+    assert check_errors(site.folder, reader, copy) == []
 
 
 @long

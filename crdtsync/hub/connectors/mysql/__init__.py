@@ -152,6 +152,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         with unavailable_on_error():
             return self._replica.standstill(self.stored_notes)
 
+    def check_mark(self) -> list[Problem]:
+        with unavailable_on_error():
+            return list(Checker(self._schema).mark_problems()) if self._takes_marks() else []
+
     def check_fence(self) -> list[Problem]:
         with unavailable_on_error():
             return list(Checker(self._schema).fence_problems()) if self._db.fence.is_target else []
@@ -201,10 +205,15 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         further = [marks.TABLE] if marks.are_needed(self.flows) else []
         self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term, *further))
         with unavailable_on_error():
-            # A transaction of a replica's own can stop its replication, or that of the others after a failover.
-            if not self._db.fence.is_target and self._replica.is_replica(self.stored_notes):
-                return False
-            return identity.leave_mark(self._db, mark)
+            return self._takes_marks() and identity.leave_mark(self._db, mark)
+
+    def _takes_marks(self) -> bool:
+        """A transaction of a replica's own can stop its replication, or that of the others after a failover.
+
+        An administrator could write one despite `read_only`.
+        """
+        is_only_read = not self._db.fence.is_target
+        return not ((is_only_read and self._replica.is_replica(self.stored_notes)) or replicas.is_read_only(self._db))
 
     def planned_changes(self, prospect: Prospect) -> list[Change]:
         with unavailable_on_error():

@@ -17,7 +17,6 @@ from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import Name, Relation, qualified
 from crdtsync.hub.connectors.sql import checks, fences, hub_marks
-from crdtsync.hub.connectors.sql.delivery_numbers import unnumbered, writes_counters
 from crdtsync.hub.connectors.sql.tables import MissingTable, NoTable
 from crdtsync.hub.spec import Flow
 
@@ -54,6 +53,10 @@ class Checker:
     def fence_problems(self) -> Iterator[Problem]:
         if grant := self._grant_for_own_table(fences.TABLE, "token"):
             yield Problem(f"The user cannot store the tokens of leases in {fences.TABLE}. Run: {grant}", key="url")
+
+    def mark_problems(self) -> Iterator[Problem]:
+        if grant := self._grant_for_own_table(hub_marks.TABLE, "counter"):
+            yield Problem(f"{hub_marks.UNMARKED} Run: {grant}", key="url")
 
     def _grant_for_own_table(self, resource: str, column: str) -> str:
         """What the user lacks to keep a table of the hub's, or an empty string."""
@@ -109,8 +112,6 @@ class Checker:
         name = self._tables.name_of(marks.TABLE)
         if grant := self._grant_for_own_table(marks.TABLE, "writes"):
             yield Problem(f"The user cannot mark the hub's own writes in {marks.TABLE}. Run: {grant}", key="url")
-        if writes_counters(self._flows) and (grant := self._grant_for_own_table(hub_marks.TABLE, "counter")):
-            yield unnumbered(grant, "url")
         if self._status is not None and (obstacle := requirements.filter_obstacle(name[0], self._status)):
             yield Problem(obstacle, key="url")
 

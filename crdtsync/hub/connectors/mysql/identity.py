@@ -23,7 +23,6 @@ from crdtsync.hub.connectors.mysql.database import (
 )
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.reader import Reader, Status
-from crdtsync.hub.connectors.mysql.replicas import is_read_only
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.sessions import PROCESS, STARTED
 from crdtsync.hub.connectors.mysql.tables import Name, Relation
@@ -112,14 +111,11 @@ def _has_rows(schema: Schema, resource: str) -> bool:
 
 
 def leave_mark(db: Database, mark: Mark) -> bool:
-    """An administrator may write despite `read_only`, but a replica's log would then differ from its primary's."""
     values = f"{text_literal(mark.hub)}, {text_literal(mark.system)}, {mark.counter:d}"
     upsert = (
         f"INSERT INTO {TABLE} ({COLUMNS}) VALUES ({values}) "
         f"ON DUPLICATE KEY UPDATE counter = GREATEST(counter, {mark.counter:d})"
     )
-    if is_read_only(db):
-        return False
     with Ignoring(*DENIED, *READ_ONLY):
         _run_on_table(db, upsert)
         return True

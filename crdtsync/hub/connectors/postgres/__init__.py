@@ -189,6 +189,10 @@ class Postgres(
     def seen_by_check(self) -> list[tuple[Flow, str]]:
         return self._seen
 
+    def check_mark(self) -> list[Problem]:
+        with unavailable_on_error():
+            return list(checks.mark_problems(self.db))
+
     def check_fence(self) -> list[Problem]:
         with unavailable_on_error(), self.db.held():
             return list(fence.problems(self.db.session, self.db.fence))

@@ -22,7 +22,6 @@ from crdtsync.hub.connectors.postgres.sessions import IS_NOT_CHOSEN, QUIET_LOG
 from crdtsync.hub.connectors.postgres.subscribers import Subscribers
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import checks, hub_marks, quote, quoted
-from crdtsync.hub.connectors.sql.delivery_numbers import unnumbered, writes_counters
 from crdtsync.hub.connectors.sql.tables import MissingTable, NotATable
 from crdtsync.hub.spec import Flow
 
@@ -34,6 +33,7 @@ REPLICATION = """
             OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'USAGE'))
     FROM pg_roles WHERE rolname = current_user
 """
+WRITING = "SELECT pg_is_in_recovery(), current_setting('default_transaction_read_only')::bool, current_schema()"
 LOGS_ERRORS = f"""
     SELECT current_setting('log_min_messages') NOT IN ('log', 'fatal', 'panic')
         AND {IS_NOT_CHOSEN.format("log_min_messages")}
@@ -68,7 +68,6 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
             if obstacle := publication.generated_obstacle(table):
                 yield Problem(needing(advisor.owner("publication", publication.name), obstacle), flow, "resource")
     yield from _publication(db, publication, list(published.values()), advisor, expects_more=expects_more)
-    yield from _delivery_numbers(db) if writes_counters(flows) else ()
     if warning := identity.stopped_subscriber(db):
         yield Problem(warning, key="dsn", warning=True)
 
@@ -87,11 +86,20 @@ def logged_values(db: Database, flows: Sequence[Flow]) -> list[tuple[Flow, str]]
     return [(written, needing(advisor.administrator, f"{text} To end that at the hub's next start, run: {fix}"))]
 
 
-def _delivery_numbers(db: Database) -> Iterator[Problem]:
+def mark_problems(db: Database) -> Iterator[Problem]:
+    ((is_standby, is_read_only, schema),) = db.query(WRITING)
+    if is_standby:
+        return
+    advisor, create = Advisor(db.catalog), identity.creation(db)
     with db.held() as connection:
-        fix = grant_for_own_table(connection.cursor(), hub_marks.TABLE, identity.CREATE)
+        fix = grant_for_own_table(connection.cursor(), hub_marks.TABLE, create)
     if fix:
-        yield unnumbered(fix, "dsn")
+        oid = db.oid_of(hub_marks.TABLE)
+        who = advisor.table_owner(oid) if oid else advisor.owner("schema", schema or "public")
+        yield Problem(needing(who, f"{hub_marks.UNMARKED} Run: {fix}"), key="dsn")
+    if is_read_only:
+        fix = f"ALTER ROLE {advisor.user} SET default_transaction_read_only = off;"
+        yield Problem(needing(advisor.administrator, f"{hub_marks.UNMARKED} Run: {fix}"), key="dsn")
 
 
 def _missing(

@@ -159,12 +159,17 @@ def leave_mark(db: Database, mark: Mark) -> bool:
                 return True
         if not db.one(f"SELECT to_regclass('{TABLE}') IS NOT NULL"):
             with suppress(errors.DuplicateTable, errors.DuplicateObject, errors.UniqueViolation):  # another hub did it
-                db.query(closed(f"{CREATE}; {UNLOG}" if _is_published(db) else CREATE, TABLE))
+                db.query(closed(creation(db), TABLE))
             _reviewed.add(db.server)
         db.query(UPSERT, mark.hub, mark.system, mark.counter)
     except (errors.ReadOnlySqlTransaction, errors.InvalidSchemaName, errors.RaiseException, *WITHHELD):
         return False
     return True
+
+
+def creation(db: Database) -> str:
+    """Return the SQL that creates the table of marks without stopping a subscriber."""
+    return f"{CREATE}; {UNLOG}" if _is_published(db) else CREATE
 
 
 def _is_published(db: Database, schema: str = "") -> bool:

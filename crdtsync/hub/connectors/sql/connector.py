@@ -298,6 +298,13 @@ class SqlServer(SqlConnector):
     def lists_records(self, flow: Flow) -> bool:
         return bool(flow.options.mode != "outbox")
 
+    def check_mark(self) -> list[Problem]:
+        """Return what keeps the hub from leaving its mark, except in a replica, where no grant would help.
+
+        It is no part of `check`, whose errors keep a running hub from adding new tables.
+        """
+        return []
+
     def pulse(self) -> object:
         """Return a cheap value that changes with the schema, and when a table that no stream follows is emptied."""
         return self.catalogue().schema_version()

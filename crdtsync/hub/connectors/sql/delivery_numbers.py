@@ -11,11 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from crdtsync.hub.connector import Problem, Unavailable
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql import literal
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Fenced, Reserve
-from crdtsync.hub.spec import Flow
 
 PREFIX = "deliveries/"  # + a writer, in place of a system's name
 ATTEMPTS = 5  # of a fence.  One fails if a late commit comes between its two steps
@@ -60,14 +59,3 @@ def fence(query: Query, hub: str, writers: int, reserve: Reserve) -> Fenced | No
             update = f"UPDATE {TABLE} SET counter = {-value:d} WHERE {_row(hub, writer)} AND counter = {-last:d}"
             query(update if last else insert_sql(hub, writer, value))
     raise Unavailable("Another process delivers under this hub's id. If it runs on a copy of the directory, stop it.")
-
-
-def writes_counters(flows: Sequence[Flow]) -> bool:
-    read_tables = {flow.resource for flow in flows if flow.inbound}
-    two_way = (flow for flow in flows if flow.outbound and flow.resource in read_tables)
-    return any(field.merge == "sum" for flow in two_way for field in flow.fields.values())
-
-
-def unnumbered(fix: str, key: str) -> Problem:
-    message = f"The hub cannot number its deliveries in {TABLE}, so a late commit can add to a counter a second time."
-    return Problem(f"{message} Run: {fix}", key=key, warning=True)

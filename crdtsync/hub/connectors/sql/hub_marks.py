@@ -11,6 +11,7 @@ TABLE = "crdtsync_hubs"
 COLUMNS = "hub, system_name, counter"
 MARKS_MAX = 1000  # that are read.  Each hub whose directory was lost leaves one behind
 REPLACED = "The database was restarted or replaced. The hub checks who it is before it goes on."
+UNMARKED = f"The hub cannot write to {TABLE}, so it can miss a restore and pass the older values on as edits."
 # The other rows are those of `delivery_numbers.py`.
 SELECT = f"SELECT {COLUMNS} FROM {TABLE} WHERE counter >= 0 ORDER BY counter DESC LIMIT {MARKS_MAX}"
 
