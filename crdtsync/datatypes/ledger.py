@@ -2,8 +2,6 @@
 
 A movement is a multi-value row under its id, so an id counts once wherever and however often it is posted. Posting it
 again with another amount or time revises it. Of concurrent versions the most often revised wins, then the earliest.
-`revise` changes a movement only if it is as expected. It does not raise the revision, and gives a new movement the
-revision -1, so that a concurrent post wins.
 A count is a level at a time; the latest count supersedes the movements up to and including its time.
 
     tail                payload
@@ -169,9 +167,13 @@ def put_movement(txn: Txn, place: Place, rowkey: bytes, amount: int, when: int |
 
 
 def revise(txn: Txn, place: Place, arguments: list[bytes]) -> None:
-    """Change, add or remove a movement if it is stored as expected. Creates no event otherwise."""
+    """Change, add or remove a movement if it is stored as expected. Creates no event otherwise.
+
+    It does not raise the revision, and gives a new movement the revision -1, so that a concurrent post wins.
+    """
     id, *versions = arguments_of(arguments, "id", "expected", "new")
-    rowkey, (expected, new) = place.prefix + MOVEMENT_TAIL + check_id(id), map(_time_and_amount, versions)
+    rowkey = place.prefix + MOVEMENT_TAIL + check_id(id)
+    expected, new = (None if each is None else (times.instant_us(each[1]), each[0]) for each in versions)
     stored = _movement_of(image := txn.get(rowkey))
     if expected != (stored and (stored.at, stored.amount)) or new == expected:
         return
@@ -179,15 +181,6 @@ def revise(txn: Txn, place: Place, arguments: list[bytes]) -> None:
         put_value(txn, rowkey, values.encode([-1 if stored is None else stored.revision, *new]))
     elif image is not None:
         rows_remove(txn, [(rowkey, image)])
-
-
-def _time_and_amount(version: Any) -> tuple[int, int] | None:
-    match version:
-        case None:
-            return None
-        case [amount, at]:
-            return times.instant_us(at), check_amount(amount, "amount")
-    raise InvalidValue(f"A movement is {version!r:.40}; it must be (amount, at) or None.", hint="")
 
 
 def count(txn: Txn, place: Place, arguments: list[bytes]) -> None:
@@ -350,10 +343,10 @@ def check(tail: bytes, payloads: list[Any]) -> None:
 
 VERBS = (
     POST := Verb("ledger.post", post, ARGUMENTS),
-    REVISE := Verb("ledger.revise", revise, ARGUMENTS),
     COUNT := Verb("ledger.count", count, ARGUMENTS),
     FOLD := Verb("ledger.fold", fold, ARGUMENTS, writes=False, bulk=True, returns=True),
     LOAD := Verb("ledger.load", load, VALUE, bulk=True),
 )
+REVISE = Verb("ledger.revise", revise, ARGUMENTS)  # only for the hub, so no client can name it
 VIEWS = {"counted_at": counted_at, "dump": dump}
 TYPE = TypeInfo(NAME, CODE, VERBS, value, value, NAME, views=VIEWS, load=LOAD, check=check, summary=Total)

@@ -30,14 +30,6 @@ class Ledger(Handle):
         arguments = ledger.post_arguments(id, amount, at) or self._arguments(id, amount, self._instant(at))
         self._write(ledger.POST, self._place, arguments)
 
-    def revise(self, id: str, expected: tuple[int, Instant] | None, new: tuple[int, Instant] | None) -> None:
-        """Make a movement `new` if this node has it as `expected`, and otherwise do nothing.
-
-        Each is (amount, at), or None for no movement. A concurrent `post` on another node wins. A removed id counts
-        again if it is posted. Raises InvalidKey, InvalidValue.
-        """
-        self._write(ledger.REVISE, self._place, self._arguments(id, expected, new))
-
     def count(self, level: int, *, at: Instant | None = None) -> None:
         """Record the level at a time. The latest count supersedes all movements up to its time."""
         self._write(ledger.COUNT, self._place, self._arguments(level, self._instant(at)))
@@ -46,7 +38,8 @@ class Ledger(Handle):
         """Remove the movements up to `before` that the latest count has superseded. The value stays the same.
 
         It spares those of the last `keep` (default: 30 days), so that a retry is still recognised. A removed id counts
-        again if it is posted without `at`, or with a time after the count. Raises BatchMisuse inside a batch.
+        again if it is posted without `at`, or with a time after the count. Movements of 0 that are dated before
+        1970 are removed even without a count. Raises BatchMisuse inside a batch.
         """
         cursor = self._fold_step(before, None, keep)
         while cursor is not None:

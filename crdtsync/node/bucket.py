@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
-from crdtsync.datatypes import expiry, lwwregister
+from crdtsync.datatypes import expiry, ledger, lwwregister
 from crdtsync.datatypes.registry import DELETE, TYPES, everything_under, values_by_type
 from crdtsync.datatypes.typeinfo import Reader
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey, InvalidValue
-from crdtsync.handles import Item, Map, TypedAccessors
+from crdtsync.handles import Item, Ledger, Map, TypedAccessors
 from crdtsync.handles.base import Operation
 from crdtsync.handles.batches import CURRENT, BatchScope, is_batched
 from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
@@ -45,7 +45,7 @@ from crdtsync.query.request import Parameters, Request
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import SLICE, Verb, first_live, rows_below
+from crdtsync.rows.txn import SLICE, Txn, Verb, first_live, rows_below
 from crdtsync.storage import bulk
 from crdtsync.storage.summaries import SUMMARIZED
 from crdtsync.storage.util.timeslice import free_in_slices
@@ -57,9 +57,11 @@ if TYPE_CHECKING:
     from crdtsync.query.live import Live
     from crdtsync.query.results import Rows
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
+    from crdtsync.rows.times import Instant
     from crdtsync.storage.txn import Txn as StoreTxn
 
 MAPS_AT_ONCE = 256  # maps read per kernel call, during which the GIL is held: about a millisecond
+NOWHERE = Place("", (), b"", b"", ())  # of an operation that has no object of its own
 
 
 def _live_values(rows: Sequence[Row], start: int) -> dict[str, Any]:
@@ -203,6 +205,32 @@ class Bucket(TypedAccessors, BulkCalls):
         It may read the bucket, which still lacks the batch. If it raises, nothing is written.
         """
         return IgnoredBatch(self._local, self.name, False, None, ignored_by, check)
+
+    def defer(self, write: Callable[[], None]) -> None:
+        """Have the open batch call `write` when it is applied, while nothing else can write.
+
+        It reads the bucket, which still lacks the batch. Its writes take this call's place in the batch.
+        """
+
+        def run(txn: Txn, place: Place, nothing: None) -> None:
+            scope = self.batch().__enter__()
+            try:
+                write()
+            finally:
+                recorded = scope.leave(failed=False)
+            assert recorded is not None
+            self._runner.run_all(recorded.operations, None, cast("StoreTxn", txn))
+
+        self.write(Verb("defer", run, writes=False), NOWHERE, None)
+
+    def revise_movement(
+        self, of: Ledger, id: str, expected: tuple[int, Instant] | None, new: tuple[int, Instant] | None
+    ) -> None:
+        """Make a ledger's movement `new` if this node has it as `expected`. Each is (amount, at), or None for none.
+
+        The hub needs it to take movements out of a ledger. A concurrent post on another node wins.
+        """
+        self.write(ledger.REVISE, of._place, of._arguments(id, expected, new))
 
     def set_validators(self, by_prefix: Mapping[str, Validator]) -> None:
         """Replace the functions that may refuse this node's writes to the maps under these prefixes, by raising.

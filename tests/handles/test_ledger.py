@@ -25,21 +25,6 @@ def test_an_id_counts_once_and_can_be_revised(stock):
     assert stock.value == 9
 
 
-def test_revise_changes_only_a_movement_that_is_as_expected(stock):
-    for expected, new, level in [
-        ((5, 10), (6, 10), 0),
-        (None, (5, 10), 5),
-        (None, (6, 10), 5),
-        ((5, 11), None, 5),
-        ((4, 10), None, 5),
-        ((5, datetime.fromtimestamp(10, UTC)), (7, 20), 7),
-        ((7, 20), None, 0),
-    ]:
-        stock.revise("sale", expected, new)
-        assert stock.value == level
-    assert not stock.exists
-
-
 def test_the_latest_count_supersedes_earlier_movements(stock):
     assert (stock.value, stock.counted_at, stock.exists) == (0, None, False)
     for at in range(1, 41):
@@ -120,9 +105,6 @@ def test_bad_arguments_are_refused(stock):
     for amount, at in (1.5, None), (True, None), (1, datetime(2026, 1, 1)), (1, "now"), (1, 1.8e12):
         with pytest.raises(InvalidValue):
             stock.post("a", amount, at=at)
-    for new in 1, (1,), (1.5, 10), (1, None), "ab":
-        with pytest.raises(InvalidValue):
-            stock.revise("a", None, new)
     with pytest.raises(InvalidKey, match="id"):
         stock.post(7, 1)
     with pytest.raises(InvalidValue, match="keep"):

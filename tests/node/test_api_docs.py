@@ -63,6 +63,8 @@ INTERNAL = {
     "uses_expiry",
     "timed_keys",
     "checked_batch",
+    "defer",
+    "revise_movement",
     "checked_write_encoded",
     "set_validators",
     "count_unread",

@@ -73,3 +73,19 @@ def test_a_recursion_error_in_a_batch_leaves_the_node_writable(open_node: Any, w
         visit(0)
     node.pncounter("a").increment()
     assert node.pncounter("a").value == node.pncounter("b").value + 1
+
+
+def test_a_movement_is_revised_only_if_it_is_as_expected(node):
+    stock = node.ledger("stock")
+    for expected, new, level in [
+        ((5, 10), (6, 10), 0),
+        (None, (5, 10), 5),
+        (None, (6, 10), 5),
+        ((5, 11), None, 5),
+        ((4, 10), None, 5),
+        ((5, 10), (7, 20), 7),
+        ((7, 20), None, 0),
+    ]:
+        node.bucket("default").revise_movement(stock, "sale", expected, new)
+        assert stock.value == level
+    assert not stock.exists

@@ -307,3 +307,19 @@ def test_the_consumers_must_share_the_node_and_bucket_of_the_batch(node):
         node.flag("k").enable()
     with node.batch(), pytest.raises(BatchMisuse, match="nested"), node.batch(ignored_by=[consumer]):
         pass
+
+
+@pytest.mark.parametrize("is_ignored", [False, True])
+def test_deferred_writes_read_the_latest_state_and_belong_to_their_batch(node, is_ignored):
+    bucket, consumer = node.bucket("default"), node.consumer("c", snapshot=False)
+    old, new = bucket.lwwregister("old"), bucket.lwwregister("new")
+    with bucket.batch(ignored_by=[consumer] if is_ignored else []):
+        old.clear()
+        bucket.defer(lambda: new.set(old.value))
+        (writer := threading.Thread(target=old.set, args=[1])).start()
+        writer.join()
+    assert (old.value, new.value, "new" in keys_of(consumer)) == (None, 1, not is_ignored)
+    with pytest.raises(ZeroDivisionError), bucket.batch():
+        new.clear()
+        bucket.defer(lambda: (old.set(2), 1 / 0))
+    assert (old.value, new.value) == (None, 1)

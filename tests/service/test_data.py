@@ -79,7 +79,6 @@ def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: 
         operation("ledger.count", "ledger", arguments=[10, 1]),
         operation("ledger.post", "ledger", arguments=["a", -1, 2]),
         operation("ledger.load", "ledger", argument=make_value([{"id": "b", "amount": -2, "at": 3}])),
-        operation("ledger.revise", "ledger", arguments=["c", make_value([1, 2]), None]),
         operation("ledger.fold", "ledger", arguments=[5, None]),
         operation("boundedcounter.increment", "stock", argument=10),
         operation("boundedcounter.load", "stock", argument=make_value([10])),

@@ -83,7 +83,6 @@ class AsyncLedger(AsyncHandle):
     __slots__ = ()
     KIND = Ledger
     post = awaited(Ledger.post)
-    revise = awaited(Ledger.revise)
     count = awaited(Ledger.count)
 
     @documented_as(Ledger.fold)

@@ -68,6 +68,13 @@ class FirstCount(Struct, gc=False):
     at: float
 
 
+class Destination(Struct, gc=False):
+    """A ledger of another record."""
+
+    record: str  # its key in the store
+    field: str
+
+
 class Cause(Struct):
     """What led to a merge."""
 
@@ -126,7 +133,7 @@ class Record(Struct):
     delete: bool = False  # its map
     is_renamed: bool = False  # it has come to its key, or has left it
     has_only_moved: bool = False  # nothing but its movements was merged, so its map was not read
-    ledgers: dict[str, list[dict[str, Any]]] = {}  # by field, `Ledger.entries` that it brings from another key
+    ledgers_to: dict[str, Destination] = {}  # by field, where its ledgers' entries go when its map is deleted
     first_counts: dict[str, FirstCount] = {}  # by field
     rows: dict[str, Any] = {}  # other rows that change with it, such as conflicts; None deletes a row
 

@@ -6,13 +6,14 @@ from itertools import count, product
 import pytest
 
 from crdtsync.errors import ValueTooLarge
+from crdtsync.handles.batches import Batch
 from crdtsync.hub.runtime.merging import _follow_records
 from crdtsync.hub.runtime.upkeep.retention import Retainer
 from crdtsync.hub.stages.commit import long_ledgers
 from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
-from tests.hub.driven import DrivenHub, hub_file
+from tests.hub.driven import DrivenHub, hub_file, in_transaction
 from tests.hub.helpers import flow, worker_for
 
 RETENTION = "\n[hub.retention]\nmovements = '30s'\n"
@@ -205,17 +206,102 @@ def test_posts_before_any_batch_of_a_rename_have_their_usual_effect(hub, monkeyp
     assert (level(hub, "M"), hub.letters) == (unmoved.value, [])
 
 
-def test_a_rename_that_sales_keep_overtaking_fails_without_loss_and_can_be_repeated(hub):
-    event, sales = hub.a.move("K", "M"), []
+@contextmanager
+def before_commits(hub, action):
+    """Call `action` with the number of each batch, once the hub has built it and before it takes the store's lock."""
+    numbers, apply = count(), Batch.apply_batch
+
+    def preceded(batch, *arguments):
+        action(next(numbers))
+        apply(batch, *arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Batch, "apply_batch", preceded)
+        yield
+
+
+def post_sales(ledger, sales):
+    for number in range(sales):
+        ledger.post(f"sale {number}", -1)
+
+
+@pytest.mark.parametrize("sales", [5, 2000])
+def test_a_product_that_sells_before_every_batch_is_renamed(hub, monkeypatch, sales):
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    post_sales(stock(hub), sales)
+    late = []
+
+    def sell_one(batch):
+        late.append(batch)
+        present_stock(hub).post(f"late {batch}", -1)
+
+    with before_commits(hub, sell_one):
+        hub.a.read(hub.a.move("K", "M"))
+    assert late
+    assert (level(hub, "M"), list(hub.records), hub.letters) == (10_000 - sales - len(late), ["M"], [])
+
+
+@pytest.mark.parametrize("sales", [5, 2000])
+def test_posts_to_a_former_key_are_passed_on_while_more_arrive(hub, monkeypatch, sales):
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    hub.a.read(hub.a.move("K", "M"))
+    unmoved = hub.node.ledger("unmoved")
+    for ledger in stock(hub), unmoved:
+        post_sales(ledger, sales)
 
     def post(batch):
-        sales.append(batch)
-        present_stock(hub).post(f"sale {batch}", -1)
+        for ledger in stock(hub), unmoved:
+            ledger.post(f"late {batch}", -10)
+            ledger.post(f"sale {batch * 7}", -2)
 
-    with before_batches(hub, post), pytest.raises(long_ledgers.LedgerChanged, match="item:K"):
-        hub.a.read(event)
-    hub.a.read(event)
-    assert (level(hub, "M"), hub.letters) == (10_000 - len(sales), [])
+    with before_commits(hub, post):
+        hub.merge("K")
+    assert len(stock(hub, "M").entries) - 1 == len(unmoved.entries) > sales
+    assert (level(hub, "M"), list(hub.records), rows_set_aside(hub)) == (10_000 + unmoved.value, ["M"], [])
+
+
+@pytest.mark.parametrize("written", [{"x": 2}, {}])
+def test_a_ledger_that_begins_under_a_former_key_during_its_merge_is_passed_on(hub, written):
+    hub.restart(hub_file(ENTITY[:-2] + ", other = 'ledger' }", a="in"))
+    hub.a.read(hub.a.move("K", "M"))
+    former = hub.node.map("item:K")
+    if written:
+        former.update(written)
+    else:
+        former.ledger("other").post("first", -1)
+    with before_commits(hub, lambda batch: stock(hub).post("late", -10)):
+        hub.merge("K", stored_at=1)  # which is before the record has left
+    assert (level(hub, "M"), list(hub.records)) == (9990, ["M"])
+
+
+def test_a_kill_while_posts_are_passed_on_undoes_no_later_correction(hub, monkeypatch):
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    hub.a.read(hub.a.move("K", "M"))
+    post_sales(stock(hub), 2000)
+
+    def die(batch):
+        if batch == 5:
+            raise Killed
+
+    with before_batches(hub, die), pytest.raises(Killed):
+        hub.merge("K")
+    hub.restart()
+    stock(hub, "M").post("sale 0", -101)
+    hub.merge("K")
+    assert (level(hub, "M"), list(hub.records)) == (7900, ["M"])
+
+
+def test_two_long_ledgers_follow_a_swap_of_their_keys(hub, monkeypatch):
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    hub.a.read(hub.a.put("M", x=2, n=5000))
+    post_sales(stock(hub), 1000)
+    post_sales(stock(hub, "M"), 800)
+    entries = stock(hub).entries, stock(hub, "M").entries
+    to_m = hub.a.emit("M", hub.a.rows["K"], type="update", previous={"id": "K"})
+    to_k = hub.a.emit("K", hub.a.rows["M"], type="update", previous={"id": "M"})
+    hub.a.read(*in_transaction(to_m, to_k))
+    assert (stock(hub, "M").entries, stock(hub).entries) == entries
+    assert (hub.records, rows_set_aside(hub)) == ({"K": {"x": 2, "n": 4200}, "M": {"x": 1, "n": 9000}}, [])
 
 
 def test_a_sale_from_a_fast_clock_moves_with_a_long_ledger(hub, first_sale):

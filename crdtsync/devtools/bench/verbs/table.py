@@ -66,7 +66,6 @@ STORE = [
     *of("boundedcounter", "reserved", "HVALS k+'#'", "get(k, 'type=@&view=reserved')", "reserved"),
     *of("boundedcounter", "rights", "GET k", "get(k, 'type=@&view=rights')", holds="[*result.values()] == [7]"),
     *of("ledger", "post('id', 2)", "EVALSHA book 2 k k+'#' 'id' 2", "post(k, '@.post', ['id', 2, None])"),
-    *of("ledger", "revise(e, None, (2, 9))", "EVALSHA book 2 k k+'#' e 2", "post(k, '@.revise', [e, None, [2, 9]])"),
     *of("ledger", "count(2)", "SET k 2", "post(k, '@.count', [2, None])"),
     *of("ledger", "fold(1.1e9)", "DEL k+'#'", "post(k, '@.fold', [1.1e9, None])", "counted ledger", holds="True"),
     *of("ledger", "counted_at", "GET k2", "get(k, 'type=@&view=counted_at')"),

@@ -9,7 +9,7 @@ was stored changes nothing.
 | `rows`      | turns a changed record into rows, in the settled form if it fits       |
 | `batches`   | writes the rows, the maps and the change log                           |
 | `late_writes` | spares what a program has written since the unit read its map        |
-| `long_ledgers` | renames or deletes in steps a ledger that no batch can hold         |
+| `long_ledgers` | moves ledgers to other keys, in steps if no batch holds one         |
 | `checks`    | under test, checks the rules of the rows that each batch stores        |
 | `forks`     | joins the records that another node has written concurrently, first    |
 | `followers` | spares this node's own readers of the feed from reading a batch back   |

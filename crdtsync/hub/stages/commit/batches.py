@@ -19,7 +19,6 @@ from crdtsync.hub.stages.commit.checks import checker_for
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
 from crdtsync.hub.stages.commit.late_writes import LateWrites, leave_out_late_writes, part_of, require_no_maps
 from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
-from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.stages.merge.posts import write_posts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import Boundaries
@@ -180,27 +179,22 @@ class Committer:
         return (follower := self.map_followers.get(entity)) is None or follower.is_disturbed
 
     def _write(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
-        moves = long_ledgers.moves_in(work, parts)
-        write = partial(self._write_checked, work, parts, moves, ignored_by)
         try:
-            write()
-        except (errors.BatchTooLarge, long_ledgers.LedgerChanged):
+            self._write_checked(work, parts, ignored_by)
+        except errors.BatchTooLarge:
             if not any(part.delete for part in parts):
                 raise
-            long_ledgers.write_shortened(self._store, parts, moves, write)
+            with long_ledgers.shortened(self._store, parts):
+                self._write_checked(work, parts, ignored_by)
 
-    def _write_checked(
-        self, work: Work, parts: list[Part], moves: list[long_ledgers.Move], ignored_by: list[Consumer]
-    ) -> None:
+    def _write_checked(self, work: Work, parts: list[Part], ignored_by: list[Consumer]) -> None:
         updating = [part for part in parts if (part.updates or part.removed) and not part.delete]
 
         def check() -> None:
-            for move in moves:
-                move.require_unchanged()
             leave_out_late_writes(work, [part for part in updating if self._is_disturbed(part.entity)])
 
         bucket = self._store.bucket
-        batch = partial(bucket.checked_batch, check) if updating or moves else bucket.batch
+        batch = partial(bucket.checked_batch, check) if updating else bucket.batch
         while True:  # each round has fewer fields
             with suppress(LateWrites):
                 return self._write_batch(batch(ignored_by=ignored_by), parts)
@@ -223,8 +217,10 @@ class Committer:
                 if part.delete:
                     bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
                     self._update_maps([part])
-                for name, entries in part.ledgers.items():
-                    add_entries(bucket.map(f"{part.entity}:{part.keys[0]}").ledger(name), entries)
+                for name, first in part.first_counts.items():
+                    bucket.map(f"{part.entity}:{part.keys[0]}").ledger(name).count(first.level, at=first.at)
+            if leaving := [part for part in parts if part.ledgers_to]:
+                bucket.defer(partial(long_ledgers.copy_entries, self._store, leaving))
             require_current_term()  # as late as possible
         for ids in list(self._noted.values()):
             ids.update(id for row in rows.values() if row for id in ids_in(row))

@@ -1,11 +1,12 @@
-"""Deletes or renames records whose ledgers have too many movements for one batch, while programs post to them.
+"""Deletes records with their ledgers, or moves those to other keys, at any length and while programs post to them.
 
-Before the batch, the older movements are *set aside* in rows of the hub's state.  For each row the ledger gets one
-movement with their sum, its *carry*, which moves with the record.  Afterwards each row is put back into the ledger that
-has its carry.  Each step is one batch that keeps the level and every id, so a restart can finish from any of them.
+The batch that deletes a map copies its ledgers' entries.  It reads them under the store's lock, so no post falls
+between the two.  If that batch is too large, the ledgers are shortened first.
 
-No step overwrites a post.  Movements leave and return through `Ledger.revise`, which yields to posts, and the batch
-that renames the record is refused if its ledger has changed since it was read.
+The older movements of a record are *set aside* in rows of the hub's state.  For each row the ledger gets one movement
+with their sum, its *carry*, which moves with the record.  Afterwards each row is put back into the ledger that has its
+carry.  Each step is one batch that keeps the level and every id, so a restart can finish from any of them.  No step
+overwrites a post, since `revise_movement` yields to posts.
 
 The movements must not go ahead of the record.  After a crash, they would pass for late posts to the new key, and be
 forwarded to the record that had it last.
@@ -14,16 +15,17 @@ forwarded to the record that had it last.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.records.departures import last_departure, present_key
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.rows import Part
+from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.store import state
 
 if TYPE_CHECKING:
@@ -32,32 +34,8 @@ if TYPE_CHECKING:
 SET_ASIDE = state.ROOT + "set-aside/"  # + entity/id of the carry: [key, its last departure, a `_Step`]
 CARRY = "~hub-carry-"  # begins the id of a carry
 STEP = 1000  # movements in one batch
-ATTEMPTS = 20  # at a rename that posts overtake.  Its task then fails, which frees the pipeline until it tries again
 
 _Movement = tuple[int, datetime]  # its amount and time
-
-
-class LedgerChanged(Exception):
-    """The batch has changed nothing, since it would have deleted a post that it does not move."""
-
-
-class Move(NamedTuple):
-    """A ledger under a record's old key, and the part that has its entries for the new one."""
-
-    ledger: Ledger
-    part: Part
-    field: str
-
-    def read_entries(self) -> None:
-        self.part.ledgers[self.field] = self.ledger.entries
-
-    def require_unchanged(self) -> None:
-        """Call it under the store's lock, before the batch is applied."""
-        if self.ledger.entries != self.part.ledgers[self.field]:
-            raise LedgerChanged(
-                f"The hub cannot rename {self.ledger.key} while programs keep posting to its ledger {self.field}. "
-                "It tries again. If that keeps failing, pause those programs."
-            )
 
 
 class _Step(NamedTuple):
@@ -67,48 +45,51 @@ class _Step(NamedTuple):
     movements: dict[str, _Movement]  # by id
 
 
-def moves_in(work: Work, parts: list[Part]) -> list[Move]:
-    """Return the ledgers that `parts` move to other keys."""
-    old_names = {
-        (entity, each.new): f"{entity}:{each.old}"
-        for entity, records in work.entities.items()
-        for each in records.renames
-    }
-    return [
-        Move(work.state.bucket.map(old).ledger(field), part, field)
-        for part in parts
-        for field in part.ledgers
-        if (old := old_names.get((part.entity, part.keys[0])))
-    ]
+def copy_entries(store: state.State, parts: list[Part]) -> None:
+    """Give the entries of the ledgers that `parts` delete to their destinations.  Call it under the store's lock."""
+    for old, new in _moves(store, parts):
+        add_entries(new, old.entries)
 
 
-def write_shortened(store: state.State, parts: list[Part], moves: list[Move], write: Callable[[], None]) -> None:
-    """Call `write` while the ledgers that `parts` delete have about STEP movements.  Raises LedgerChanged."""
-    records = [(part.entity, part.keys[0]) for part in parts if part.delete]
+def _moves(store: state.State, parts: list[Part]) -> Iterator[tuple[Ledger, Ledger]]:
+    for part in parts:
+        for field, to in part.ledgers_to.items():
+            old, new = store.bucket.map(f"{part.entity}:{part.keys[0]}"), store.bucket.map(to.record)
+            yield old.ledger(field), new.ledger(to.field)
+
+
+@contextmanager
+def shortened(store: state.State, parts: list[Part]) -> Iterator[None]:
+    """Within the block, the ledgers that `parts` delete have about STEP movements."""
+    deleting = [part for part in parts if part.delete]
+    records = [(part.entity, part.keys[0]) for part in deleting if part.is_renamed or not part.ledgers_to]
     entities = sorted({entity for entity, _ in records})
     for entity in entities:  # after an interruption, or an id could be set aside twice
         put_back(store, entity)
+    for old, new in _moves(store, [part for part in deleting if not part.is_renamed]):
+        _pass_on(store, old, new)
     ledgers = [(entity, key, ledger) for entity, key in records for ledger in _ledgers(store, entity, key)]
-
-    def attempt() -> None:
-        for move in moves:
-            move.read_entries()
-        write()
-
     try:
         for entity, key, ledger in ledgers:
             _set_aside(store, entity, key, ledger, STEP // len(ledgers))
-        for _ in range(ATTEMPTS - 1):
-            with suppress(LedgerChanged):
-                return attempt()
-        attempt()
+        yield
     finally:
         for entity in entities:
             put_back(store, entity)
 
 
-def _movements(ledger: Ledger) -> dict[str, _Movement]:
-    return {each["id"]: (each["amount"], each["at"]) for each in ledger.entries if "id" in each}
+def _pass_on(store: state.State, old: Ledger, new: Ledger) -> None:
+    """Move late posts from a former key.  They can have no carry, since `new` may have some of their ids already."""
+    for some in chunks(old.entries, STEP):
+        with store.bucket.batch():
+            add_entries(new, some)
+            for id, movement in _movements(some).items():
+                store.bucket.revise_movement(old, id, movement, None)
+            require_current_term()
+
+
+def _movements(entries: list[dict[str, Any]]) -> dict[str, _Movement]:
+    return {each["id"]: (each["amount"], each["at"]) for each in entries if "id" in each}
 
 
 def _ledgers(store: state.State, entity: str, key: str) -> list[Ledger]:
@@ -119,7 +100,7 @@ def _ledgers(store: state.State, entity: str, key: str) -> list[Ledger]:
 def _set_aside(store: state.State, entity: str, key: str, ledger: Ledger, kept: int) -> None:
     """Leave the latest `kept` movements, and those of the future, which a count may yet give another time."""
     since, now, counted = last_departure(Work(store), entity, key), store.clock.time(), ledger.counted_at
-    movements = _movements(ledger)
+    movements = _movements(ledger.entries)
     past = sorted((at, id) for id, (_, at) in movements.items() if at.timestamp() <= now)
     for some in chunks(past[: max(len(past) - kept, 0)], STEP):
         carry, step = CARRY + store.clock.unique_id(), {id: movements[id] for _, id in some}
@@ -128,7 +109,7 @@ def _set_aside(store: state.State, entity: str, key: str, ledger: Ledger, kept: 
             store.rows.put(f"{SET_ASIDE}{entity}/{carry}", [key, since, [now // 1, step]])
             ledger.post(carry, total, at=some[-1][0])
             for id, movement in step.items():
-                ledger.revise(id, movement, None)
+                store.bucket.revise_movement(ledger, id, movement, None)
             require_current_term()
 
 
@@ -143,7 +124,7 @@ def put_back(store: state.State, entity: str) -> None:
         by_key[present_key(work, entity, key, since)][carry] = _Step(*step)
     for key, steps in by_key.items():
         for ledger in _ledgers(store, entity, key):
-            carries = {id: movement for id, movement in _movements(ledger).items() if id in steps}
+            carries = {id: movement for id, movement in _movements(ledger.entries).items() if id in steps}
             if carries:
                 _replace_carries(store, ledger, carries, steps)
         store.rows.delete_all(prefix + carry for carry in steps)
@@ -156,20 +137,20 @@ def _replace_carries(
     for carry, (total, at) in carries.items():
         with store.bucket.batch():
             for id, movement in steps[carry].movements.items():
-                ledger.revise(id, None, movement)
-            ledger.revise(carry, (total, at), (0, at))
+                store.bucket.revise_movement(ledger, id, None, movement)
+            store.bucket.revise_movement(ledger, carry, (total, at), (0, at))
             require_current_term()
     _restore_times(store, ledger, [steps[carry] for carry in carries])
     with store.bucket.batch():
         for carry, (_, at) in carries.items():
-            ledger.revise(carry, (0, at), None)
+            store.bucket.revise_movement(ledger, carry, (0, at), None)
         require_current_term()
 
 
 def _restore_times(store: state.State, ledger: Ledger, steps: list[_Step]) -> None:
     """A post without a time keeps that of its movement.  While that was set aside, it has got the present instead."""
-    while True:  # `revise` leaves out those that are posted yet again
-        present = _movements(ledger)
+    while True:  # `revise_movement` leaves out those that are posted yet again
+        present = _movements(ledger.entries)
         redated = [
             (id, found, (found[0], at))
             for step in steps
@@ -181,5 +162,5 @@ def _restore_times(store: state.State, ledger: Ledger, steps: list[_Step]) -> No
         for some in chunks(redated, STEP):
             with store.bucket.batch():
                 for id, found, restored in some:
-                    ledger.revise(id, found, restored)
+                    store.bucket.revise_movement(ledger, id, found, restored)
                 require_current_term()

@@ -10,7 +10,7 @@ from msgspec import Raw, Struct
 from crdtsync.hub._native import CreatedBatch, settled_columns
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.record import Destination, FirstCount, Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
 from crdtsync.hub.records.settling import awaits_original, settle
 from crdtsync.hub.records.work import EntityWork, Work
@@ -39,7 +39,8 @@ class Part(Struct):
     updates: dict[str, Updates] = {}  # by the keys of their maps in the store
     delete: bool = False  # the record's map, before any updates
     expanded: bool = False
-    ledgers: dict[str, list[dict[str, Any]]] = {}  # see `Record.ledgers`
+    first_counts: dict[str, FirstCount] = {}  # see `Record`
+    ledgers_to: dict[str, Destination] = {}  # likewise
     is_renamed: bool = False  # its record has come to its key or has left it
     has_only_moved: bool = False  # see `Record`
     echoed: dict[str, list[EchoedEdit]] = {}  # by key; see `Record`
@@ -50,7 +51,7 @@ class Part(Struct):
     def size(self) -> int:
         """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
         values, fields = self.counted or _counted(self.rows, self.updates)
-        fields += len(self.ledgers)
+        fields += len(self.first_counts)
         names = len("".join(self.rows).encode())
         overhead = max(ROW_OVERHEAD * len(self.rows), NAME_COPIES * names)
         return (3 if self.keys else 1) * values + overhead + FIELD_OVERHEAD * fields
@@ -138,19 +139,15 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     if not (rows or updates or record.delete):
         return None
     by_map: dict[str, Updates] = {record.name: updates} if updates else {}
-    part = Part(rows, records.entity, [record.key], by_map, record.delete, True, _ledgers(record), record.is_renamed)
-    part.has_only_moved = record.has_only_moved
+    part = Part(rows, records.entity, [record.key], by_map, record.delete, True, ledgers_to=record.ledgers_to)
+    part.is_renamed, part.has_only_moved = record.is_renamed, record.has_only_moved
+    if record.merged.exists:
+        part.first_counts = record.first_counts
     if record.removed and not record.delete:
         part.removed = {name for name in record.removed if name in updates or name not in record.merged.values}
     if record.echoed:
         part.echoed = {record.key: list(record.echoed.values())}
     return part
-
-
-def _ledgers(record: Record) -> dict[str, list[dict[str, Any]]]:
-    if not (record.first_counts and record.merged.exists):
-        return record.ledgers
-    return record.ledgers | {name: [{"level": one.level, "at": one.at}] for name, one in record.first_counts.items()}
 
 
 def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:

@@ -2,7 +2,7 @@
 
 Unlike the rest of the stage it writes to the store at once, since it needs the level that results.  A repeat of such a
 write changes nothing.  Only the first count of a ledger waits for the commit, or a new record would show with nothing
-but its stock.
+but its stock.  So do the posts that it passes on from a former key.
 
 A `nullable` ledger *ends* when a system changes its level to null.  The record then has null, until the next count.
 """
@@ -19,7 +19,7 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records.departures import present_key
 from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at, found_at, is_counted, level_of, note_found
 from crdtsync.hub.records.merged import Winner, is_parking_key
-from crdtsync.hub.records.record import FirstCount, PostedMovement, Record, Source
+from crdtsync.hub.records.record import Destination, FirstCount, PostedMovement, Record, Source
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.doubted_counts import DoubtedCounts, doubts_about
 from crdtsync.hub.spec import STORE
@@ -52,7 +52,7 @@ class Ledgers:
     def __init__(self, fields: Fields, routes: list[Route], conflicts: Conflicts) -> None:
         self._specs, self._routes, self._conflicts = fields.entity.fields, routes, conflicts
         self._totals, self._doubted = fields.totals, DoubtedCounts(routes, conflicts)
-        self._has_shops = any(route.offers for route in routes)
+        self._names, self._has_shops = fields.ledgers, any(route.offers for route in routes)
         # Those that open with the first level that a system reports.
         self._uncounted = {name for name in fields.ledgers if _opens_with_any_level(routes, name)}
         self._selling = {route.flow.link: route for route in routes if route.rules.history and not route.flow.counts}
@@ -236,12 +236,12 @@ class Ledgers:
         post_count(work, record, name, level, at)
         record.merged.winners[name] = Winner(RESOLUTION, at)
 
-    def forward(self, work: Work, record: Record, name: str) -> None:
-        """Pass on what was posted to a key after its record had left, as by a till that was offline."""
-        key, bucket = present_key(work, record.entity, record.key, record.merged.version - 1), work.state.bucket
+    def forward(self, work: Work, record: Record) -> None:
+        """Have the commit pass on what was posted to a key after its record had left, as by a till that was offline."""
+        key, record.delete = present_key(work, record.entity, record.key, record.merged.version - 1), True
         if key != record.key and (work.record(record.entity, key).merged.exists or is_parking_key(key)):
-            target = bucket.map(f"{record.entity}:{key}").ledger(self._totals.get(name, [name])[0])
-            add_entries(target, bucket.map(record.name).ledger(name).entries)
+            for name in self._names:  # also those that get their first post before the commit
+                record.ledgers_to[name] = Destination(f"{record.entity}:{key}", self._totals.get(name, [name])[0])
 
     def _last_level(self, record: Record, name: str) -> int | None:
         """At the last merge, even if that was below the field's `min`."""

@@ -147,9 +147,8 @@ class Merger:
         else:
             record.delete = existed or not stored.keys() <= self.fields.ledgers
             record.updates.clear()  # they would make the map anew
-            for name in stored.keys() & self.fields.ledgers if merged.moved else ():
-                self._ledgers.forward(work, record, name)
-                record.delete = True
+            if merged.moved and stored:
+                self._ledgers.forward(work, record)
         # The store knows a hub's write to the map by the merged state in the same batch; see `races.py`.
         record.merged_changed |= bool(merged.version and (record.updates or record.removed or record.delete))
         has_turned = not (is_undecided and merged.withdrawn and merged.exists) and self._merge_withdrawal(record)

@@ -21,7 +21,7 @@ from crdtsync.hub.records.departures import Departure, note_departure
 from crdtsync.hub.records.key_requests import follow_notice
 from crdtsync.hub.records.merged import PARKING, Merged, Moved, StandIn, Winner, is_parking_key, next_version
 from crdtsync.hub.records.places import Places, may_have_row
-from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.record import Destination, Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.undated_keys import key_edit_of, review_key
@@ -271,8 +271,8 @@ class Renamer:
         record.delete = True
         if target.merged.exists:
             target.updates = {name: value for name, value in target.merged.values.items() if name not in names}
-        for name in names:
-            target.ledgers[name] = stored.ledger(name).entries
+        for name in fields.ledgers:
+            record.ledgers_to[name] = Destination(target.name, name if name in names else fields.totals[name][0])
 
     def _move_queued(self, work: Work, key: str, target: Record) -> None:
         """The record's open conflicts, and the dead letters of its deliveries."""
