@@ -240,12 +240,12 @@ def test_an_edit_under_the_old_key_reaches_the_renamed_record(start, till, syste
 @pytest.mark.long
 @pytest.mark.parametrize("is_answered", [True, False])
 def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, systems, monkeypatch, is_answered):
-    running, write, moved = start(till, "both", "verify_every = 0.5"), sqlite.SQLite.write, []
+    running, begin, moved = start(till, "both", "verify_every = 0.5"), sqlite.SQLite.transaction, []
     until(lambda: all(row["state"] == "running" for row in status(running.pipeline.state)["flows"]), 20)
 
-    def move_in_a_gap(self, flow, writes):
-        if moved or writes[0].previous is None:
-            return write(self, flow, writes)
+    def move_in_a_gap(self):
+        if moved or not running.node.map("item:3").value:
+            return begin(self)
         with running.pipeline.lock:  # so that the stream cannot store the gap yet
             triggers = till.run("SELECT name FROM sqlite_master WHERE type = 'trigger'")
             drops = "".join(f'DROP TRIGGER "{name}";' for (name,) in triggers)
@@ -255,9 +255,9 @@ def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, syst
             moved.append(True)
         if not is_answered:
             raise Unavailable("The connection was lost.")
-        return write(self, flow, writes)
+        return begin(self)
 
-    monkeypatch.setattr(sqlite.SQLite, "write", move_in_a_gap)
+    monkeypatch.setattr(sqlite.SQLite, "transaction", move_in_a_gap)
     monkeypatch.setattr(moves, "ECHO_SECONDS", 2 if is_answered else 0.01)
     rename(systems["erp"], ("1", "3"))
     until(lambda: moved)
