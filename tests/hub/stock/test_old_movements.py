@@ -260,6 +260,17 @@ def test_posts_to_a_former_key_are_passed_on_while_more_arrive(hub, monkeypatch,
     assert (level(hub, "M"), list(hub.records), rows_set_aside(hub)) == (10_000 + unmoved.value, ["M"], [])
 
 
+def test_a_retry_under_a_former_key_does_not_count_again_after_a_stock_take(hub):
+    stock(hub).post("sale", -10)
+    hub.a.read(hub.a.move("K", "M"))
+    clock.sleep(1)
+    stock(hub, "M").count(50)
+    clock.sleep(1)
+    stock(hub).post("sale", -10)
+    hub.merge("K")
+    assert (level(hub, "M"), list(hub.records)) == (50, ["M"])
+
+
 @pytest.mark.parametrize("written", [{"x": 2}, {}])
 def test_a_ledger_that_begins_under_a_former_key_during_its_merge_is_passed_on(hub, written):
     hub.restart(hub_file(ENTITY[:-2] + ", other = 'ledger' }", a="in"))

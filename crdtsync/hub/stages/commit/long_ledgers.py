@@ -35,6 +35,7 @@ SET_ASIDE = state.ROOT + "set-aside/"  # + entity/id of the carry: [key, its las
 CARRY = "~hub-carry-"  # begins the id of a carry
 STEP = 1000  # movements in one batch
 
+_Entry = dict[str, Any]  # of `Ledger.entries`
 _Movement = tuple[int, datetime]  # its amount and time
 
 
@@ -47,8 +48,17 @@ class _Step(NamedTuple):
 
 def copy_entries(store: state.State, parts: list[Part]) -> None:
     """Give the entries of the ledgers that `parts` delete to their destinations.  Call it under the store's lock."""
-    for old, new in _moves(store, parts):
-        add_entries(new, old.entries)
+    for part in parts:
+        for old, new in _moves(store, [part]):
+            add_entries(new, old.entries if part.is_renamed else _without_repeats(old.entries, new))
+
+
+def _without_repeats(late: list[_Entry], new: Ledger) -> list[_Entry]:
+    """A retry under a former key has got the present time there, so it would count again after a stock-take."""
+    known = _movements(new.entries) if late else {}
+    again = ((id, movement, known[id]) for id, movement in _movements(late).items() if id in known)
+    repeats = {id for id, (amount, at), (first_amount, first_at) in again if amount == first_amount and at >= first_at}
+    return [each for each in late if each.get("id") not in repeats]
 
 
 def _moves(store: state.State, parts: list[Part]) -> Iterator[tuple[Ledger, Ledger]]:
@@ -82,13 +92,13 @@ def _pass_on(store: state.State, old: Ledger, new: Ledger) -> None:
     """Move late posts from a former key.  They can have no carry, since `new` may have some of their ids already."""
     for some in chunks(old.entries, STEP):
         with store.bucket.batch():
-            add_entries(new, some)
+            add_entries(new, _without_repeats(some, new))
             for id, movement in _movements(some).items():
                 store.bucket.revise_movement(old, id, movement, None)
             require_current_term()
 
 
-def _movements(entries: list[dict[str, Any]]) -> dict[str, _Movement]:
+def _movements(entries: list[_Entry]) -> dict[str, _Movement]:
     return {each["id"]: (each["amount"], each["at"]) for each in entries if "id" in each}
 
 
