@@ -4,7 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import gate_policy
+from crdtsync.hub.kit.alias_scopes import ITSELF, PARTS
 from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound import brakes
 from crdtsync.hub.stages.inbound.routine_deletions import SHORT_LIFE_SECONDS, SINGLE_ROWS_MAX, RoutineDeletions
@@ -199,3 +201,47 @@ def test_deletions_that_were_decided_make_no_room_when_their_window_ends(table, 
     table.brake.release(was_asked=True)
     clock.sleep(2)
     assert table.held(table.delete(range(10, 14))) == 4
+
+
+def with_aliases(inserts):
+    return [replace(event, aliases=[f"#{event.ref}", "#group"]) for event in inserts]
+
+
+def by_alias(ids, scope=""):
+    """Return deletions that have no key, as a shop reports them."""
+    return [Event("item", {}, deleted=True, ref=str(id), aliases=[f"#{id}{scope}"]) for id in ids]
+
+
+@pytest.mark.parametrize("keys", [HALF, AT_MOST_THREE])
+def test_deletions_of_ids_that_no_row_has_had_are_neither_counted_nor_held(table, keys):
+    table = table(keys)
+    assert table.held(by_alias(range(100, 150)) + table.delete(range(3))) == 0
+    assert table.held(by_alias(range(150, 200)) + table.delete(range(3, 40))) == 37
+
+
+@pytest.mark.parametrize(("scope", "held"), [("", 4), (ITSELF, 4), (PARTS, 0)])
+@pytest.mark.parametrize("is_same_page", [False, True])
+def test_a_deletion_by_id_counts_if_the_store_or_its_page_has_the_row(table, is_same_page, scope, held):
+    table = table(AT_MOST_THREE)
+    inserts = with_aliases(table.insert(range(40, 44)))
+    if not is_same_page:
+        table.held(inserts)
+    assert table.held((inserts if is_same_page else []) + by_alias(range(40, 44), scope)) == held
+
+
+@pytest.mark.parametrize(("scope", "held"), [("", 1), (ITSELF, 0), (PARTS, 1)])
+def test_a_deletion_by_id_counts_if_its_page_has_a_part_of_the_row(table, scope, held):
+    table = table(AT_MOST_THREE)
+    table.held(table.delete(range(3)))
+    assert table.held(with_aliases(table.insert([40])) + by_alias(["group"], scope)) == held
+
+
+def test_a_deletion_with_a_key_counts_although_the_hub_has_yet_to_read_the_row(table):
+    table = table(AT_MOST_THREE)
+    assert table.held([deletion(id, "item", aliases=[f"#{id}"]) for id in "wxyz"]) == 4
+
+
+def test_deletions_of_unknown_ids_do_not_let_the_hubs_inserts_excuse_others(table):
+    table = table(HALF + FILTERED)
+    echoes = [replace(event, own=True) for event in table.insert(range(40, 70))]
+    assert table.held(by_alias(range(100, 130)) + echoes + table.delete(range(30))) == 30

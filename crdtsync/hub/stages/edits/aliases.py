@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
@@ -67,10 +68,29 @@ def has_had(work: Work, route: Route, event: Event, key: str) -> bool:
 
 def keys_under(work: Work, route: Route, event: Event) -> list[str]:
     """The records that the system has under the event's first alias, except those that another row has taken over."""
-    refs, scope = work.get(_row(route, event.aliases[0])) or {}, split_scope(event.aliases[0])[1]
-    if scope:
-        refs = {key: ref for key, ref in refs.items() if (ref == event.ref) == (scope == ITSELF)}
+    refs = work.get(_row(route, event.aliases[0])) or {}
+    refs = {key: ref for key, ref in refs.items() if _is_in_scope(event, ref)}
     return _records(work, route, refs, even_deleted=event.erase) or _being_created(work, route, event)
+
+
+def _is_in_scope(event: Event, ref: Any) -> bool:
+    """Whether an event is about a row that is under its first alias."""
+    scope = split_scope(event.aliases[0])[1]
+    return not scope or (ref == event.ref) == (scope == ITSELF)
+
+
+class PageAliases:
+    """The rows that a page shows.  The index has them only once the page is stored."""
+
+    def __init__(self, events: Iterable[Event]) -> None:
+        self._refs: dict[str, list[Any]] = {}
+        for event in (each for each in events if not each.deleted):
+            for alias in event.aliases:
+                self._refs.setdefault(split_scope(alias)[0], []).append(event.ref)
+
+    def has_row_under(self, event: Event) -> bool:
+        """Like `keys_under`, for these rows."""
+        return any(_is_in_scope(event, ref) for ref in self._refs.get(split_scope(event.aliases[0])[0], ()))
 
 
 def _being_created(work: Work, route: Route, event: Event) -> list[str]:

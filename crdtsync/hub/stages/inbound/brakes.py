@@ -5,6 +5,9 @@ burst the brake counts the hub's records, and the rows that the system has left.
 
 Short-lived rows are no share of their table, and single deletions do not wait behind a bulk that is held.
 `routine_deletions.py` defines both.
+
+A deletion by id says only that the system has no such row now.  A shop reports one for each product that may have been
+a parent.  So it counts only if the system is known to have had a row with that id.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.spec import COPIES, HubConfig
-from crdtsync.hub.stages.edits.aliases import keys_under
+from crdtsync.hub.stages.edits.aliases import PageAliases, keys_under
 from crdtsync.hub.stages.edits.filters import columns_of
 from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound.routine_deletions import RoutineDeletions
@@ -116,11 +119,24 @@ class Brake:
             return False
         return max(count.lost, self._deletions) >= ALL_ROWS_SHARE * count.table_rows
 
+    def _without_unknown_rows(self, events: list[Event]) -> list[Event]:
+        """Leave out the deletions by id that would find no record, even with the page's rows stored."""
+        if not (by_id := list(filter(self._is_deletion_by_id, events))):
+            return events
+        work, page = Work(self._store), PageAliases(events)
+        unknown = {id(each) for each in by_id if not (page.has_row_under(each) or keys_under(work, self._route, each))}
+        return [event for event in events if id(event) not in unknown]
+
+    def _is_deletion_by_id(self, event: Event) -> bool:
+        """One that has a key can delete a record even if the hub has yet to read the row."""
+        if event.deleted and event.aliases:
+            with suppress(Invalid):
+                return bool(split_scope(event.aliases[0])[1]) or self._mapper.key(event.data) is None
+        return False
+
     def _is_deletion(self, event: Event) -> bool:
-        if event.own or event.erase or self.flow.resource not in ("", event.resource):
+        if event.own or event.erase:
             return False
-        if event.deleted and event.aliases and split_scope(event.aliases[0])[1]:  # it mostly finds no record
-            return bool(keys_under(Work(self._store), self._route, event))
         return event.deleted or (bool(self.flow.where) and event.type == "update" and self._withdraws(event))
 
     def _is_insert(self, event: Event) -> bool:
@@ -142,7 +158,7 @@ class Brake:
 
     def weigh(self, events: list[Event]) -> Held:
         """Return the deletions among the events that must not pass.  Raises Unavailable."""
-        events = [event for event in events if self.flow.resource in ("", event.resource)]
+        events = self._without_unknown_rows([event for event in events if self.flow.resource in ("", event.resource)])
         single, bulk = self._routine.split(list(filter(self._is_deletion, events)))
         short_lived = self._routine.count_short_lived(single) if self.flow.explicit_deletes_share else 0
         now, deletions = self._store.clock.monotonic(), len(single) + len(bulk)
