@@ -68,3 +68,11 @@ def answers(question: Mapping[str, Any], sides: Mapping[str, str]) -> Iterator[t
     usual = max(counts := Counter(sides.values()), key=counts.__getitem__, default="")
     yield from ((id, side) for id, side in sides.items() if side != usual)
     yield from [(question["id"], usual)] * bool(usual)
+
+
+def side_by_tags(question: Mapping[str, Any]) -> str:
+    """Answer a question of the kind `reused`.  A row is new if it has another tag than the record with its id."""
+    same, new, *boundaries = question["sides"]
+    if not (others := [each["record"] for each in same.get("results", ()) if each["field"] == "tag"]):
+        return str(same["system"])
+    return str(next((side for side in boundaries if f"({others[0]})" in side["value"]), new)["system"])

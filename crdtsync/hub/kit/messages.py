@@ -93,6 +93,7 @@ class Gap:
     transaction: str = ""  # that has emptied it.  If that also fills it again, the hub expects no further rows
     is_replaced: bool = False  # with `lost`: a new table has taken its place, and may still be being loaded
     is_log_whole: bool = False  # with `lost`: the log has every write, and only a migration may have changed rows
+    shows_inserts: bool = False  # with `restored`: the log goes on with every insert since the restore
 
 
 @dataclass(slots=True)

@@ -44,6 +44,7 @@ QUESTIONS = {  # by the kind of a flow's conflict
     "removals": "Deletions wait for a person.",
     "changed": "Its new `resource` or `key` waits for a person.",
     "pairing": "A person has to say whether some rows are the same in both databases.",
+    "reused": "A person has to say whether some rows are new. The database is not read until then.",
     "rename": "A person has to say whether a table or a column was renamed.",
     "lossy": "A copy would lose values by following a migration.",
 }

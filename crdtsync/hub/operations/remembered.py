@@ -8,8 +8,8 @@ from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records import duplicates
-from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.merge import repeats
+from crdtsync.hub.store.logs import allowances
 from crdtsync.hub.store.logs.counter_log import ACCEPTED
 from crdtsync.hub.store.state import State
 

@@ -10,6 +10,7 @@
 | `changed`    | a flow reads other records than before             | read it as it is now | none                  |
 | `identity`   | another system answers at the address              | it has moved         | none                  |
 | `pairing`    | rows of two databases may or may not be the same   | keep both            | merge them            |
+| `reused`     | rows under the ids of records may be new ones      | see `id_question.py` |                       |
 | `rename`     | a name has gone, and a similar one has appeared    | it was renamed       | it was dropped        |
 | `dropped`    | a copy has what its model has dropped              | drop it too          | keep it               |
 | `lossy`      | a copy would lose values by another type or key    | follow               | save them, and follow |
@@ -37,7 +38,7 @@ log = logging.getLogger("crdtsync.hub")
 
 Kind = Literal[
     "deletions", "restore", "gap", "existing", "removals", "changed", "identity", "pairing", "rename",
-    "dropped", "lossy", "counter", "duplicates", "held",
+    "dropped", "lossy", "counter", "duplicates", "held", "reused",
 ]  # fmt: skip
 DROPPED: Kind = "dropped"  # nothing waits for its answer.  Its `flow` is the copy's system, and its entity may be gone
 LOSSY: Kind = "lossy"

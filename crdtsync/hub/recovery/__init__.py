@@ -56,6 +56,7 @@ Any other table has kept its base, so each difference is its own edit, at an unk
    |------------------------|-------------------------------------------------------------------------------|
    | `proofs`               | says what proves that a row is a known record                                 |
    | `reused_ids`           | gives a new row under a lost id a record of its own                           |
+   | `id_question`          | asks whether such rows are new, where nothing proves it                       |
    | `changed_keys`         | finds the new rows that may be missing ones under another key                 |
    | `remainders`           | finds what a dropped column has left of deleted rows in a table without a key |
 

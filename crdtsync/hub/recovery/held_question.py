@@ -26,9 +26,9 @@ from crdtsync.hub.recovery.verdicts import Verdict
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import allowances
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.site_renames import REQUESTS
 from crdtsync.hub.store.logs.verifications import load_report

@@ -137,10 +137,10 @@ def note_comparison(store: State, flow: str, gap: OpenGap) -> None:
         store.rows.put(state.WENT_BACK + flow, store.rows.get(state.WENT_BACK + flow, 0) or gap.since)
 
 
-def note_older_dump(store: State, flow: str, offer: Allowance) -> None:
+def note_older_dump(store: State, flow: str, offer: Allowance, why: str) -> None:
     """Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
-        reason = f"{gap.reason} {WENT_BACK} If it is still being loaded, wait for the end before you answer."
+        reason = f"{gap.reason} {why} If it is still being loaded, wait for the end before you answer."
         gap = replace(gap, id=store.clock.unique_id(), reason=reason, is_older_dump=True, offer=offer)
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 

@@ -24,9 +24,10 @@ from crdtsync.hub.recovery.rule import MERGE
 from crdtsync.hub.recovery.undated_keys import KEY
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.stages.gate import allowances, cascades
+from crdtsync.hub.stages.gate import cascades
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.logs import allowances
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.verifications import Question, Rollback
 

@@ -20,19 +20,24 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
+from crdtsync.hub.config.ids import id_columns, match_fields
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
 from crdtsync.hub.records.generated_keys import has_generated_key
+from crdtsync.hub.recovery.id_question import IdQuestion
 from crdtsync.hub.recovery.open_gaps import OpenGap
-from crdtsync.hub.recovery.proofs import is_old_record
+from crdtsync.hub.recovery.proofs import Proofs, unique_keys
+from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, Entry
 from crdtsync.hub.store.logs.verifications import Rollback
 from crdtsync.hub.store.state import State
 
 STEPS_MAX = 200_000  # changes of single fields that are looked at, the latest first
 LEAD = 4  # times as many changes are undone as speak against a rollback
+OTHER_ROWS = "Some rows have the ids of records but other values, and may be other rows."
 
 Outcome = Literal["set back", "returned", "removed", "kept", "unknown"]
 
@@ -68,11 +73,13 @@ class LoadedTable:
         self._rows: dict[str, dict[str, Any]] = {}  # by key, the stored form of the values that differ
         self._has_had: dict[str, dict[str, bool]] = {}  # by key and field, whether the record has had the row's value
         self._silent: set[str] = set()  # the keys of the rows that say nothing
+        self._known: list[tuple[str, dict[str, Any], Link]] = []  # the other rows that have the keys of records
         for each in differing:
             if not gap.has_logged_rows and _was_shown_by_update(each, gap):
                 self._silent.add(each.key)
             elif each.link.known and each.event is not None:
                 self._add(each)
+                self._known += [(each.key, each.event.data, each.link)] if each.link.exists else []
 
     def _add(self, mismatch: Mismatch) -> None:
         key, link = mismatch.key, mismatch.link
@@ -112,6 +119,27 @@ class LoadedTable:
             if undone > LEAD * counts["kept"] and (undone > counts["removed"] or not is_mostly_new):
                 rollback = "partial"
         return Finding(rollback, newcomers)
+
+    def doubt_about_ids(self, job: Job, *, has_missing: bool) -> str:
+        """Return "" unless a row may have another's local id.  `reused_ids.py` sees only the inserts of a log.
+
+        A unique serial number is the key of a complete load.  If rows are missing, it may have been given again.
+        A migration replaces a table too, and hides edits that a hold would take for a restore's.  So a replaced table
+        is doubted only if a row has moved to another id.
+        """
+        route, store = self._side.route, job.pipeline.state
+        table = id_columns(job.pipeline.config, route.flow.system, route.flow.entity).get(route.flow.resource)
+        if not (table and table.id and self._known) or IdQuestion(store, table.flow).is_answered(route):
+            return ""
+        proofs = Proofs(route, table, unique_keys(job.connector, table))
+        if self._gap.is_replaced and not self._gap.has_logged_rows:
+            rows = {key: proofs.values(key, row, link.known) or {} for key, row, link in self._known}
+            keys = [*rows, *self._missing]
+            known = {key: link.known for key, (_, link) in zip(keys, self._side.states(store, keys), strict=True)}
+            return OTHER_ROWS if proofs.has_moved_row(rows, known) else ""
+        found = (proofs.compare(key, row, link.known, link.pending) for key, row, link in self._known)
+        is_proven = all(each.is_record or (each.proof == "same number" and not has_missing) for each in found)
+        return "" if is_proven else OTHER_ROWS
 
     def _steps(self, entry: Entry) -> Iterator[_Step]:
         change = entry.change
@@ -166,8 +194,13 @@ class LoadedTable:
             return "set back" if same(row[step.name], step.old) else "unknown"
         return "unknown" if step.key in unseen else "kept"
 
-    def _is_old(self, key: str) -> bool | None:
-        return is_old_record(self._side.route.mapper.fields.entity, self._has_had[key])
+    def _is_old(self, key: str) -> bool:
+        """Sales go on changing a counter, so its total counts only in a row that has nothing else."""
+        entity, has_had = self._side.route.mapper.fields.entity, self._has_had[key]
+        if (match := match_fields(entity)) and has_had.keys() >= {*match}:
+            return all(has_had[name] for name in match)
+        counters = {name for name, field in entity.fields.items() if field.merge == "sum"}
+        return all(has_had[name] for name in (has_had.keys() - counters) or has_had)
 
     def _newcomers(self, steps: Sequence[_Step], absent: set[str]) -> set[str]:
         """A dump sets the table's counter back, so the next rows get the keys of the first records that it lacks."""

@@ -15,6 +15,7 @@ from crdtsync.hub.recovery.changed_keys import find_similar_rows
 from crdtsync.hub.recovery.computed_columns import ComputedColumns
 from crdtsync.hub.recovery.link_notes import LinkNotes
 from crdtsync.hub.recovery.open_gaps import (
+    WENT_BACK,
     WITHIN_TRANSACTIONS,
     OpenGap,
     note_former_keys,
@@ -219,13 +220,14 @@ class SourceRecovery(SourcePass):
         table = LoadedTable(self._job.pipeline.state, self._comparison, self._gap, self._missed, missing or ())
         rollback, newcomers = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
         self._is_load_unjudged = False
-        offer = self._questions.about_load(rollback, missing, self._comparison.read)
+        why = WENT_BACK if rollback else table.doubt_about_ids(self._job, has_missing=bool(missing))
+        offer = self._questions.about_load(rollback or ("partial" if why else ""), missing, self._comparison.read)
         if offer is not None and any(map(self._may_be_reverted, self._missed)):
             rows = (each.event for each in self._missed if each.event and each.key in newcomers)
             # Without its ids, the letter outlasts the later changes of the row that replaces it.
             self.repairs.take([dataclasses.replace(row, error=NEWCOMER, ref=None, aliases=()) for row in rows])
             with self._job.pipeline.lock:
-                note_older_dump(self._job.pipeline.state, self._flow.name, offer)
+                note_older_dump(self._job.pipeline.state, self._flow.name, offer, why or WENT_BACK)
             raise Abandoned
 
     def _may_be_reverted(self, mismatch: Mismatch) -> bool:

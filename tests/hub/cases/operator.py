@@ -110,6 +110,8 @@ class Operator:
         self._run.sites[name].run(f"DELETE FROM parts WHERE pair = {pair.number} AND label = '{name}'")
 
     def _answer_to(self, question, truth):
+        if question["kind"] == "reused" and self._run.setting.incident == "restored-database":
+            return {"side": "same"}  # its application writes either before the restore or after it
         if question.get("incident"):
             results = (each for side in question["sides"] for each in side.get("results", ()))
             self.note_incident(question, {each["record"] for each in results})

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.gate import allowances
+from crdtsync.hub.store.logs import allowances
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.state import State
 

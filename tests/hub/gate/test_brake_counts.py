@@ -7,9 +7,9 @@ import pytest
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import gate_policy
 from crdtsync.hub.kit.alias_scopes import ITSELF, PARTS
-from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound import brakes
 from crdtsync.hub.stages.inbound.routine_deletions import SHORT_LIFE_SECONDS, SINGLE_ROWS_MAX, RoutineDeletions
+from crdtsync.hub.store.logs import allowances
 from crdtsync.hub.store.logs.allowance import Allowance
 from tests.hub.clock import clock
 from tests.hub.gate.test_allowances import ANSWER

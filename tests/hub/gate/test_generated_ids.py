@@ -201,13 +201,13 @@ def test_a_truncated_table_is_loaded_slowly(firm):
 
 
 def test_an_older_dump_gives_the_ids_of_lost_rows_to_new_ones(firm):
-    """If such a row counts as a lost record that differs, the question is of the kind `held`."""
     dump = mariadb_client("mariadb-dump", firm.shop, "--single-transaction", "invoice")
     for number in range(3):
         firm.trade(f"lost {number}")
     firm.settle()
     mariadb_client("mariadb", firm.shop, given=dump)
     firm.bill("shop", "c1", "new")
+    firm.answer(*firm.questions("reused"), "new")
     firm.questions("deletions", "held")
     firm.settle(answer=lambda question: "hub")
 

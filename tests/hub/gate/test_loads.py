@@ -14,7 +14,7 @@ from crdtsync.hub.operations.why import why
 from crdtsync.hub.recovery import loads, rounds
 from crdtsync.hub.recovery.source import SourceRecovery
 from crdtsync.hub.safety.verification.source_pass import SourcePass
-from crdtsync.hub.stages.gate import allowances
+from crdtsync.hub.store.logs import allowances
 from tests.hub.clock import clock
 from tests.hub.gate.loads import ITEMS, Shop, rows
 from tests.hub.gate.site import effects
@@ -208,6 +208,12 @@ def test_a_copy_that_takes_a_tables_place_asks_nothing(shop, kind):
 # -- older dumps
 
 
+def calls_rows_old(shop):
+    """With local ids, the hub first asks whether the dump's changed rows are new ones."""
+    while shop.question()["kind"] == "reused":  # a restore that the log shows as a load is asked about as both
+        shop.answer("same")
+
+
 def dump_and_work(shop, how, programs=None):
     load = shop.dump(how, programs)
     shop.office.run(
@@ -238,7 +244,7 @@ def test_an_older_dump_waits_for_a_person(shop, request, kind, how, two_way, sid
     later = shop.branch.run(ITEMS)
     load()
     older = shop.office.run(ITEMS)
-    until(lambda: shop.question().get("held") == {"item": 3}, 90)
+    until(lambda: shop.question().get("held") == {"item": 3} or calls_rows_old(shop), 90)
     assert (shop.question()["kind"], shop.branch.run(ITEMS)) == ("held", later)
     shop.answer(side)
     shop.await_equal()
@@ -309,6 +315,7 @@ def test_a_dump_that_is_read_late_undoes_no_change_from_elsewhere(shop, monkeypa
     shop.start()
     until(lambda: why(shop.store, "item:5")["state"] == "deleted")
     merged.set()
+    calls_rows_old(shop)
     shop.answer("hub")
     shop.await_equal()
     assert shop.branch.run(ITEMS) == later
@@ -339,6 +346,8 @@ def test_a_new_row_that_a_pass_reads_before_the_stream_is_not_taken_for_the_lost
     shop.await_equal()
     load()
     monkeypatch.setattr(SourcePass, "run", run_after_an_insert)
+    assert shop.question()["kind"] == "reused"
+    shop.answer("new")
     assert (effects(shop.question()), newcomers) == ([("item", "delete", 1)], [])
     shop.answer("hub")
     for each in (shop.office, shop.branch):

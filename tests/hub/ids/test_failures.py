@@ -159,7 +159,11 @@ def test_a_row_of_a_new_parent_is_no_reloaded_one_however_alike_they_are(hub, of
     branch.order("Cleo", "tea")
     branch.order("Ben", "jam")  # nothing proves that this is the old row either
     if not is_parent_read_first:
-        hub(running.config)
+        running = hub(running.config)
+    until(lambda: [each for each in rows(running, state.OPEN_CONFLICTS) if each["kind"] == "reused"])
+    (conflict,) = (each for each in rows(running, state.OPEN_CONFLICTS) if each["kind"] == "reused")
+    assert office.orders() == [("Ada", "jam"), ("Ada", "tea")]
+    actions.resolve(running.pipeline.state, conflict["id"], by="me", reason="They are new.", side="new")
     until(lambda: {("Cleo", "tea"), ("Ben", "jam")} <= set(office.orders()))
     assert office.orders() == [("Ada", "jam"), ("Ada", "tea"), ("Ben", "jam"), ("Cleo", "tea")]
 

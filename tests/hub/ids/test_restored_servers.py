@@ -2,9 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.operations import actions
-from crdtsync.hub.store import state
-from tests.hub.helpers import ready, rows, until
+from tests.hub.helpers import ready
 from tests.hub.ids.databases import MariaDB, Postgres, hub_file, letters, until_names
 from tests.hub.ids.test_first_pairs import answer
 from tests.hub.servers.mysql import MariaDBServer
@@ -31,10 +29,8 @@ def test_a_row_that_gets_a_lost_id_is_a_new_record(hub, office, kind):
         if kind is PostgresServer:  # as in a base backup
             branch("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
         assert branch.add("Cleo") == lost
-        running = hub(hub_file(*both))
-        until(lambda: rows(running, state.OPEN_CONFLICTS))
-        (conflict,) = rows(running, state.OPEN_CONFLICTS)
-        actions.resolve(running.pipeline.state, conflict["id"], by="me", reason="Keep them.", side="hub")
+        answer(running := hub(hub_file(*both)), "new", "reused")
+        answer(running, "hub", "held")
         until_names(both, "Ada", "Ben", "Cleo")
         assert letters(running) == []
         running.stop()
@@ -63,6 +59,7 @@ def test_a_server_goes_back_to_before_its_table_of_ids(hub, office, kind):
         if kind is MariaDBServer:  # which only the hub's mark identifies
             answer(running, "branch", "identity")
         answer(running, "branch", "pairing")
+        answer(running, "new", "reused")
         answer(running, "merge", "held")
         until_names(both, "Ada L", "Ben", "Cleo", "Dev")
         assert letters(running) == []

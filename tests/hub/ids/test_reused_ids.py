@@ -1,36 +1,51 @@
 """Only proof makes a row of a reloaded or restored table the record that had its id, however alike the two are."""
 
+import re
+
 import pytest
 
-from crdtsync.hub.operations import views
-from crdtsync.hub.recovery.proofs import is_old_record
-from crdtsync.hub.spec import Entity, Field
-from tests.hub.helpers import ready, until
-from tests.hub.ids.databases import Postgres, hub_file, until_all, until_names
-from tests.hub.ids.test_failures import copy
-from tests.hub.ids.test_first_pairs import answer
+import crdtsync.hub
+from crdtsync.hub.config.ids import id_columns
+from crdtsync.hub.config.routes import compile_routes
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.recovery.proofs import Proofs
+from crdtsync.hub.store import state
+from tests.hub.helpers import ready, rows, until
+from tests.hub.idleness import settle
+from tests.hub.ids.databases import Database, Postgres, hub_file, letters, until_all, until_names
+from tests.hub.ids.test_failures import TABLES, copy
+from tests.hub.ids.test_first_pairs import answer, questions
 from tests.hub.servers.postgres import PostgresServer
 
 LINES = "SELECT product, quantity, price, unit FROM lines ORDER BY product"
-COUNTED = Entity(fields={"stock": Field(merge="sum")})
+ADA = {"name": "Ada", "email": "ada@example.com", "number": "C-1", "shop": 7, "stock": 5}
 
 
 @pytest.mark.parametrize(
-    ("entity", "has_had", "names", "verdict"),
+    ("entity", "unique", "changes", "proof"),
     [
-        (Entity(), {"a": True, "b": True}, [], True),
-        (Entity(), {"a": True, "b": True, "c": False}, [], None),
-        (Entity(), {"a": True, "b": False, "c": False}, [True], True),
-        (Entity(), {"a": True, "b": True, "c": False}, [False], False),
-        (Entity(match="a"), {"a": True, "b": False, "c": False}, [False], True),
-        (Entity(match=["a", "c"]), {"a": True, "b": True, "c": False}, [True], False),
-        (Entity(match="encrypted"), {"a": False}, [], None),
-        (COUNTED, {"a": True, "stock": False}, [], True),
-        (COUNTED, {"stock": False}, [], None),
+        ("", [], {}, "equal"),
+        ("", [], {"stock": 4}, "unknown"),
+        ("", [("email",)], {"name": "Eve", "number": "C-2", "stock": 4}, "same"),
+        ("", [("email",)], {"email": "eve@example.com"}, "other"),
+        ("", [("email",)], {"email": None}, "unknown"),
+        ("", [("number",)], {"number": "C-2"}, "unknown"),
+        ("", [("number",)], {"name": "Eve"}, "same number"),
+        ("", [("number",), ("email",)], {"email": "eve@example.com"}, "same number"),
+        ("", [("id", "email")], {"name": "Eve"}, "same"),
+        ("", [("id",)], {"name": "Eve"}, "unknown"),
+        ("", [("shop", "number")], {"name": "Eve"}, "same"),
+        ('match = "name"', [("email",)], {"email": "eve@example.com"}, "same"),
+        ('match = ["name", "stock"]', [("email",)], {"stock": 4}, "other"),
     ],
 )
-def test_only_proof_decides(entity, has_had, names, verdict):
-    assert is_old_record(entity, has_had, names) is verdict
+def test_only_proof_decides(office, till, tmp_path, entity, unique, changes, proof):
+    entity = f'ids = "local"\nforeign_keys = {{ shop = "customers" }}\n{entity}'
+    (tmp_path / "hub.toml").write_text(hub_file(office, till, entity=entity))
+    config = crdtsync.hub.load(tmp_path / "hub.toml")
+    table = id_columns(config, "office")["customers"]
+    proofs = Proofs(compile_routes(config, None)[table.reader], table, unique)
+    assert proofs.compare("1", {"id": 1} | ADA | changes, ADA).proof == proof
 
 
 def create_lines(*databases):
@@ -41,6 +56,16 @@ def create_lines(*databases):
 def enter(db, *products):
     values = ", ".join(f"('{product}', 1, 5, 'kg')" for product in products)
     db(f"INSERT INTO lines (product, quantity, price, unit) VALUES {values}")
+
+
+def drop_triggers(db):
+    for (trigger,) in db("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
+        db(f'DROP TRIGGER "{trigger}"')
+
+
+def question(running):
+    until(lambda: questions(running, "reused"))
+    return views.conflict(running.pipeline.state, questions(running, "reused")[0]["id"])
 
 
 def until_products(databases, *products):
@@ -60,6 +85,8 @@ def test_a_new_line_after_a_dump_is_kept_although_it_shares_most_values_with_the
     branch("TRUNCATE lines RESTART IDENTITY")
     branch("INSERT INTO lines (product, quantity) VALUES ('tea', 1)")  # the dump has values that were all edited since
     enter(branch, "rice")
+    if ids == "local":
+        answer(running, "2", "reused")
     answer(running, "hub", "held")
     new = [("rice", 1, 5, "kg")] if ids == "local" else []  # a shared key has room for one, so a letter has the other
     until_all(both, lambda db: db(LINES), [("jam", 1, 5, "kg"), *new, ("tea", 2, 5, "kg")])
@@ -82,7 +109,8 @@ def test_a_new_line_that_no_log_shows_is_kept_although_it_shares_most_values_wit
         server.restore()
         branch("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
         enter(branch, "rice")
-        answer(running := hub(text), "hub", "held")
+        answer(running := hub(text), "new", "reused")
+        answer(running, "hub", "held")
         until_products(both, "jam", "rice", "tea")
         running.stop()
 
@@ -100,11 +128,13 @@ def test_a_reloaded_row_stays_its_record_although_most_of_its_columns_are_edited
         db(f"CREATE TABLE customers (id {db.id}, name text, email {email}, city text, street text)")
     rows = ", ".join(f"({id}, 'ada {id}', '{id}@example.com', 'bath', 'high')" for id in range(1, count + 1))
     office(f"INSERT INTO customers VALUES {rows}")
-    ready(hub(hub_file(*both, entity='ids = "local"')))
+    running = ready(hub(hub_file(*both, entity='ids = "local"')))
     until_names(both, *office.names())
     branch("CREATE TABLE staged AS TABLE customers")
     branch(f"UPDATE staged SET name = upper(name), city = 'york', street = 'low' WHERE {edited}")
     branch("TRUNCATE customers; INSERT INTO customers TABLE staged")
+    if email == "text":
+        answer(running, "same", "reused")
     until(lambda: "ADA 1" in office.ids())
     until_all(both, lambda db: db("SELECT * FROM customers ORDER BY id"), branch("SELECT * FROM staged ORDER BY id"))
 
@@ -124,10 +154,12 @@ def test_a_new_row_differs_from_a_lost_one_in_its_personal_values(hub, office, t
     until_names(both, "Ada", "Ben")
     running.stop()
     copy(tmp_path / "backup", till.path)
-    for (trigger,) in till("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
-        till(f'DROP TRIGGER "{trigger}"')
+    drop_triggers(till)
     till(add("Dev"))
-    answer(hub(text), "hub", "held")
+    running = hub(text)
+    assert not re.search("Ben|Dev", str(question(running)))
+    answer(running, "new", "reused")
+    answer(running, "hub", "held")
     until_names(both, "Ada", "Ben", "Dev")
 
 
@@ -146,3 +178,155 @@ def test_merge_keeps_a_logged_sale_from_before_the_question(hub, office, till, t
     till("UPDATE items SET quantity = quantity - 3")
     answer(hub(text), "merge", "held")
     until_all(both, lambda db: db("SELECT quantity FROM items"), [(67,)])
+
+
+def restore_without_log(hub, office, till, backup, work):
+    """Let the till go back to having only Ada, after some `work` that the hub has synced.  Return the hub file."""
+    both = [db.create(*TABLES) for db in (office, till)]
+    running = ready(hub(text := hub_file(*both, tables=TABLES)))
+    till.add("Ada")
+    until_names(both, "Ada")
+    copy(till.path, backup)
+    work()
+    until_names(both, *till.names())
+    running.stop()
+    copy(backup, till.path)
+    drop_triggers(till)
+    return text
+
+
+@pytest.mark.long
+def test_a_new_row_is_not_mistaken_for_a_lost_one_because_the_next_row_is_as_it_was(hub, office, till, tmp_path):
+    text = restore_without_log(hub, office, till, tmp_path / "backup", lambda: till.add("Ben", "Walk-in"))
+    till.add("Dev", "Walk-in")
+    till.order("Dev", "tea")
+    settle(running := hub(text))
+    assert (office.names(), office.orders()) == (["Ada", "Ben", "Walk-in"], [])
+    same, new = question(running)["sides"]
+    assert same["results"][0]["now"] == new["results"][0]["now"] == {"hub": "Ben", "till": "Dev"}
+    answer(running, "new", "reused")
+    answer(running, "hub", "held")
+    until_names([office, till], "Ada", "Ben", "Dev", "Walk-in")
+    until_all([office, till], Database.orders, [("Dev", "tea")])
+    assert letters(running) == []
+
+
+@pytest.mark.long
+def test_a_row_that_was_edited_after_a_restore_is_not_doubled(hub, office, till, tmp_path):
+    text = restore_without_log(hub, office, till, tmp_path / "backup", lambda: till.add("Ben"))
+    till("UPDATE customers SET name = 'Ada L'")
+    ids = office.ids()
+    settle(running := hub(text))
+    assert office.ids() == ids
+    answer(running, "same", "reused")
+    answer(running, "merge", "held")
+    until_names([office, till], "Ada L", "Ben")
+    assert office.ids()["Ada L"] == ids["Ada"]
+
+
+@pytest.mark.long
+def test_one_answer_tells_a_reverted_row_from_a_new_one_and_outlasts_a_restart(hub, office, till, tmp_path):
+    def work():
+        till("UPDATE customers SET name = 'Ada L'")
+        till.add("Ben")
+
+    text = restore_without_log(hub, office, till, tmp_path / "backup", work)
+    first_new = till.add("Dev")
+    asked = question(running := hub(text))
+    running.stop()
+    running = hub(text)
+    assert question(running)["id"] == asked["id"]
+    answer(running, str(first_new), "reused")
+    answer(running, "hub", "held")
+    until_names([office, till], "Ada L", "Ben", "Dev")
+
+
+@pytest.mark.long
+def test_the_deletion_of_a_new_row_before_the_answer_leaves_the_lost_record_alone(hub, office, till, tmp_path):
+    text = restore_without_log(hub, office, till, tmp_path / "backup", lambda: till.add("Ben"))
+    till.add("Dev")
+    question(running := hub(text))
+    till("DELETE FROM customers WHERE name = 'Dev'")
+    answer(running, "new", "reused")
+    answer(running, "hub", "held")
+    until_names([office, till], "Ada", "Ben")
+
+
+@pytest.mark.long
+def test_a_restored_file_with_its_log_needs_no_question_about_ids(hub, office, till, tmp_path):
+    running = ready(hub(text := hub_file(*(both := [office.create(), till.create()]))))
+    till.add("Ada")
+    until_names(both, "Ada")
+    copy(till.path, tmp_path / "backup")
+    till("UPDATE customers SET name = 'Ada L'")
+    till.add("Ben")
+    until_names(both, "Ada L", "Ben")
+    running.stop()
+    copy(tmp_path / "backup", till.path)
+    till.add("Dev")
+    answer(hub(text), "hub", "held")
+    until_names(both, "Ada L", "Ben", "Dev")
+
+
+def sync_lines(hub, office, branch, constraint=""):
+    create_lines(*(both := [office, branch]))
+    if constraint:
+        branch(f"ALTER TABLE lines ADD {constraint}")
+    enter(branch, *(products := [f"P-{number}" for number in range(10, 22)]))
+    running = ready(hub(hub_file(branch, office, tables=["lines"], entity='ids = "local"')))
+    until_products(both, *products)
+    return running
+
+
+def reload_lines(running, branch, change):
+    until(lambda: not rows(running, state.GAPS))
+    branch(f"CREATE TABLE staged AS TABLE lines; UPDATE staged SET {change}")
+    branch("TRUNCATE lines; INSERT INTO lines TABLE staged; DROP TABLE staged")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("constraint", "change"), [("", "price = price"), ("UNIQUE (product)", "price = price + 1")])
+def test_a_reload_with_unchanged_rows_or_a_unique_key_is_quiet(hub, office, branch, constraint, change):
+    running = sync_lines(hub, office, branch, constraint)
+    reload_lines(running, branch, change)
+    enter(branch, "tea")
+    until_all([office], lambda db: db(LINES), sorted(branch(LINES)))
+    until(lambda: not rows(running, state.GAPS))
+    assert rows(running, state.OPEN_CONFLICTS) == []
+
+
+@pytest.mark.long
+def test_an_answer_about_a_reload_holds_for_the_next_only_with_always(hub, office, branch):
+    running = sync_lines(hub, office, branch)
+    for night in range(3):
+        before = office(LINES)
+        reload_lines(running, branch, "price = price + 1")
+        if night < 2:
+            id = question(running)["id"]
+            assert office(LINES) == before
+            actions.resolve(running.pipeline.state, id, by="me", reason="A job.", side="same", always=night == 1)
+        until_all([office], lambda db: db(LINES), branch(LINES))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("way", ["a number is given again", "a swap", "a table that is only read"])
+def test_a_load_whose_rows_cannot_get_new_records_overwrites_none_unasked(hub, office, branch, way):
+    if way == "a table that is only read":
+        create_lines(office, branch)
+        enter(branch, "jam", "tea")
+        text = hub_file(branch, office, tables=["lines"], entity='ids = "local"', directions={"branch": "in"})
+        running = ready(hub(text))
+        until_products([office], "jam", "tea")
+    else:
+        running = sync_lines(hub, office, branch, "UNIQUE (product)" * (way != "a swap"))
+    before = office(LINES)
+    if way == "a swap":
+        branch("CREATE TABLE staged (LIKE lines INCLUDING ALL)")
+        branch("INSERT INTO staged SELECT 13 - id, product, quantity, price, unit FROM lines")
+        branch("ALTER SEQUENCE lines_id_seq OWNED BY staged.id; DROP TABLE lines; ALTER TABLE staged RENAME TO lines")
+    else:
+        branch("TRUNCATE lines RESTART IDENTITY; INSERT INTO lines (product, quantity) VALUES ('P-10', 9)")
+    until(lambda: questions(running, "held"))
+    assert office(LINES) == before
+    answer(running, "branch", "held")
+    until_all([office], lambda db: db(LINES), branch(LINES))

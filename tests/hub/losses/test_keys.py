@@ -53,6 +53,9 @@ def test_an_id_that_is_reused_before_the_hub_is_back_is_a_new_record(site, offic
     execute(database, "INSERT INTO orders (person, item) SELECT id, 'tea' FROM people WHERE name = 'Dev'")
     site.start(local_flows("office", "till"), entities=LOCAL_IDS)
     site.wait(10)
+    assert site.question()["kind"] == "reused"
+    site.answer("3")
+    site.wait(30)
     assert site.question()["held"] == {"people": 2}
     site.answer("hub" if keeps else restored)
     expected = ["Ada", "Beatrice", "Cleo", "Dev"] if keeps else ["Ada", "Bea", "Dev"]
@@ -89,6 +92,8 @@ def test_a_new_row_that_shares_half_its_values_with_a_lost_one_is_a_new_record(s
     add(till, "Dev", "York")
     site.start(local_flows("office", "till"), entities=LOCAL_IDS)
     site.wait(10)
+    site.answer("new")
+    site.wait(30)
     site.answer("hub")
     site.until(lambda: all(names(each) == ["Ada", "Cleo", "Dev"] for each in offices))
 

@@ -78,6 +78,10 @@ class Incidents:
                 self._check_previews()
                 self._held.correct()
             return
+        if doubts := [each for each in parts if each["kind"] == "reused" and incident.restored]:
+            for each in doubts:
+                questions.answer_about_ids(each)
+            return
         if notices := [each for each in parts if each["kind"] == "gap" and "that no source has" in each["reason"]]:
             self._delete_forgotten_rows(notices)
             return

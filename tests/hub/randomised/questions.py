@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import product
 
+from crdtsync.devtools.hub_sim.held import side_by_tags
 from crdtsync.hub.recovery.source import NEWCOMER
 from tests.cli.running import call
 from tests.hub.randomised import commands
@@ -231,6 +232,8 @@ class Questions:
                     self.answer_about_writes(conflict)
                 elif conflict["kind"] in ("deletions", "held"):
                     self._answer_about_replacement(conflict)
+                elif conflict["kind"] == "reused" and any(_mention(conflict["cause"], t) for t in self._unexplained):
+                    self.answer_about_ids(conflict)
                 elif self.moved_rows.explain(conflict):
                     self._answer_about_moved_rows(conflict)
                 elif questions := [each for each in self._expected if self._is_about(conflict, each)]:
@@ -281,6 +284,10 @@ class Questions:
         name = next(each for each in self._numbers if each in conflict["reason"])
         if self._resolve(conflict, sides["yes" if IS_COUNTER[name] else "no"]):
             del self._numbers[name]
+
+    def answer_about_ids(self, conflict):
+        shown = json.loads(self._trial.hub.command("conflicts", "show", conflict["id"]).out)
+        self._resolve(conflict, next(each for each in shown["sides"] if each["system"] == side_by_tags(shown)))
 
     def _answer_about_rename(self, conflict):
         if conflict["sides"][-1]["system"] == "one-by-one":

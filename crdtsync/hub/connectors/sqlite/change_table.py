@@ -130,7 +130,7 @@ class ChangeTable:
         rows = self.db.rows(f"SELECT seq, epoch, milliseconds FROM {quote(self._epoch_name)}")
         return Position(*rows[0]) if rows else None
 
-    def _has_replayed_dump(self) -> bool:
+    def has_replayed_dump(self) -> bool:
         """Whether a dump was run over the existing tables.  That adds its epoch, and the rows deleted since."""
         return self.db.has(self._epoch_name) and self.db.one(f"SELECT count(*) FROM {quote(self._epoch_name)}") > 1
 
@@ -145,7 +145,7 @@ class ChangeTable:
                 return "restored"
             return "continues" if self._before_first() <= position.seq else "lost"
         pruned = self.pruned()
-        if pruned is None or pruned.epoch != position.epoch or self._has_replayed_dump():
+        if pruned is None or pruned.epoch != position.epoch or self.has_replayed_dump():
             return "restored"
         if not self.exists or pruned.seq > position.seq:  # the latter if the hub's own state is from a backup
             return "lost"
@@ -188,7 +188,7 @@ class ChangeTable:
 
         Changes that are no later than the position came with the backup.  Read again, they would pass for new edits.
         """
-        if self._has_replayed_dump():  # verification tells its rows from new ones
+        if self.has_replayed_dump():  # verification tells its rows from new ones
             inserts = "op = 'insert' AND NOT own"
             self.db.execute(f"UPDATE {self.table} SET op = '{GAP}', layout = '{NO_GAP}' WHERE {inserts}")
         old = f"SELECT max(seq) FROM {self.table} WHERE round(at * 1000) <= ?"

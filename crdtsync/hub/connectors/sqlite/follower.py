@@ -84,6 +84,7 @@ class Follower:
             relation = "lost"
         if was_removed and relation == "restored":
             relation = "lost"
+        has_logged = relation == "restored" and installation.has_needed_triggers() and not changes.has_replayed_dump()
         changes.create(installation.width)
         if position is not None and relation == "lost" and (not position.epoch or changes.goes_on_after(position)):
             # With higher versions, the remaining changes would seem to follow the hub's later writes and scans.  And
@@ -106,7 +107,7 @@ class Follower:
         page.unfinished = backlog.size > 0
         if relation == "restored":
             reason = f"{self._database.file_name} was restored from a backup, or replaced by another file."
-            page.gaps = [Gap(reason, "restored")]
+            page.gaps = [Gap(reason, "restored", shows_inserts=has_logged)]
         return page
 
     def _start_again(self) -> Page:

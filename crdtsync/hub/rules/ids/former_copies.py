@@ -6,25 +6,29 @@ given to another.  What the hub has certainly delivered decides first, and then 
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any
 
+from crdtsync.hub.config.ids import column_of, path_of
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.pages import chunks
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
-from crdtsync.hub.recovery.reused_ids import likeness
 from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy
-from crdtsync.hub.store.links.edit import Snapshot
+from crdtsync.hub.store.links.edit import Snapshot, fields_of
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State
 
 PAGE = 1000
@@ -117,9 +121,23 @@ def _last_rename(changes: list[Change]) -> Change | None:
     return next((change for change in _of_last_holder(changes) if change.kind == "rename"), None)
 
 
+def _likeness(config: HubConfig, flow: Flow, states: list[Snapshot], row: Row) -> dict[str, bool]:
+    """Return, by field, whether a row has its value in one of the states, each of which may have only some fields.
+
+    Encrypted and large values are not compared.
+    """
+    is_unchanged = {}
+    for name, value in fields_of(dict(ChainMap(*states))).items():
+        column = column_of(path_of(config, flow, name) or "@")
+        is_comparable = column in row and not (flow.transform or is_sealed(value) or Reference.parse(value))
+        if is_comparable and (value is not None or row[column] is not None):
+            is_unchanged[name] = any(name in each and same(each[name], row[column]) for each in states)
+    return is_unchanged
+
+
 def is_alike(config: HubConfig, flow: Flow, states: list[Snapshot], row: Row) -> bool:
     """Whether most of a row's values are those of a record."""
-    is_same = likeness(config, flow, states, row)
+    is_same = _likeness(config, flow, states, row)
     return 2 * sum(is_same.values()) > len(is_same) or not is_same
 
 
@@ -130,7 +148,7 @@ def may_have_outlived_deletion(
     last = history.last_values
     is_refused = store.rows.get(state.DEAD_LETTERS + dead_letters.delivery_id(flow, key)) is not None
     is_withheld = any(claim.is_own for claim in Claims(store, flow).of([key]).values())
-    is_unchanged = bool(last) and all(likeness(config, flow, [last], row).values())
+    is_unchanged = bool(last) and all(_likeness(config, flow, [last], row).values())
     return not copy.deletes or is_refused or is_withheld or is_unchanged or flow.is_keyless
 
 
@@ -142,7 +160,7 @@ def _keys_freed_by_subset(config: HubConfig, store: State, flow: Flow, copy: Cop
         key
         for key, record in zip(outside, load_published(store, flow.entity, outside), strict=True)
         if record.exists and record.version < copy.delivered_until
-        if not all(likeness(config, flow, [record.values], rows[key]).values())
+        if not all(_likeness(config, flow, [record.values], rows[key]).values())
     }
 
 
@@ -208,7 +226,7 @@ class DeliveredIds:
         return record.version < self._copy.delivered_until or self._is_equal(record.values, row)
 
     def _is_equal(self, values: Snapshot, row: Row) -> bool:
-        return all(likeness(self._config, self._flow, [values], row).values())
+        return all(_likeness(self._config, self._flow, [values], row).values())
 
     def _is_written(self, key: str, record: Published, history: History, row: Row) -> bool:
         if record.version < self._copy.delivered_until:  # a deletion, which the copy may have refused

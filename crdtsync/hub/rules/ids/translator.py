@@ -11,6 +11,7 @@ from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns, holds_rows
 from crdtsync.hub.connector import (
+    Backlog,
     Connector,
     Event,
     Page,
@@ -25,7 +26,8 @@ from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.mapping.pages import chunks
-from crdtsync.hub.recovery import reused_ids
+from crdtsync.hub.recovery.id_question import IdQuestion, Unanswered
+from crdtsync.hub.recovery.reused_ids import ReusedIds
 from crdtsync.hub.rules.extension import RowMatcher, extension_of
 from crdtsync.hub.rules.ids import origins
 from crdtsync.hub.rules.ids.assigned_ids import assign_ids, assigns_ids
@@ -62,6 +64,7 @@ class Translator(Connector):
         self._tables = Tables(config, store, inner)
         self._reader = Reader(self._tables)
         self._referrers = Referrers(store, inner, self._tables, self._reader.present)
+        self._reused_ids = ReusedIds(config, store, inner, self._reader.present)
         self._renamed: list[RenamedId] = []  # by this transaction
         self._loose = LooseReferences(config, store, self._tables, self._pairs, inner.has_record)
         self._matchers = extension_of(config).row_matchers(config, store) if matches_rows else {}
@@ -76,6 +79,8 @@ class Translator(Connector):
     def _pairs(self, entity: str) -> Pairs | None:
         if self._in_transaction and entity in self._unusable:
             raise self._unusable[entity]
+        if table := self._tables.local.get(entity):  # a write could reach a new row under its record's id
+            IdQuestion(self._store, table.flow).require_answer()
         return self._tables.pairs(entity)
 
     def _matcher(self, entity: str) -> RowMatcher | None:
@@ -93,8 +98,8 @@ class Translator(Connector):
     # -- reading
 
     def stream(self, position: Any) -> Iterator[Page]:
-        tables, search = self._tables.local.values(), self._pair_unlogged_newcomers
-        return self._referrers.among(reused_ids.with_searches(self._store, tables, self._log(position), search))
+        tables = [table for table in self._tables.local.values() if table.is_read]
+        return self._referrers.among(self._reused_ids.with_searches(tables, self._log(position), self._present_pairs))
 
     def _log(self, position: Any) -> Iterator[Page]:
         is_first, blocked = True, None
@@ -102,21 +107,17 @@ class Translator(Connector):
             if is_first or page.gaps or page.blocked not in (None, blocked):  # it asks about every table
                 self._tables.watch()
                 blocked = page.blocked
-            yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
+            self._reused_ids.forget_answers(self._tables.local.values(), page)
+            try:
+                events = self._logged(page) if page.events else []
+            except Unanswered:
+                yield Page(gaps=page.gaps, backlog=Backlog(1))  # they hold the writes until the rows have their keys
+                raise
+            yield dataclasses.replace(page, events=events) if events else page
             is_first = False
 
-    def _pair_unlogged_newcomers(self, table: IdColumns) -> bool:
-        pairs = self._tables.pairs(table.flow.entity) if self._tables.db.has_table(table.flow.resource) else None
-        if pairs is None or pairs.table is None:
-            return False
-        pages = (page.events for page in self._inner.scan(table.flow, None))
-        both = (zip(events, self._reader.present(events), strict=True) for events in pages)
-        return reused_ids.pair_unlogged_newcomers(self._config, self._store, pairs, both, self._unique_columns(table))
-
-    def _unique_columns(self, table: IdColumns) -> set[str]:
-        definition = self._inner.catalogue().table(table.flow.resource)
-        keys = definition.unique_keys if definition else ()
-        return {key[0] for key in keys if len(key) == 1} - {table.id, *table.references}
+    def _present_pairs(self, table: IdColumns) -> Pairs | None:
+        return self._tables.pairs(table.flow.entity) if self._tables.db.has_table(table.flow.resource) else None
 
     def _logged(self, page: Page) -> list[Event]:
         events, highest_ids = self._reader.logged(page.events)
@@ -126,7 +127,7 @@ class Translator(Connector):
             if pairs.spelling.is_plain:
                 origins.note_highest_id(self._store, entity, highest)
             table = self._tables.local[entity]
-            if reused_ids.pair_newcomers(self._config, self._store, table, pairs, page, events, self._unique_columns):
+            if self._reused_ids.pair_newcomers(table, pairs, page, events):
                 events = self._reader.logged(page.events).events
             if (matcher := self._matcher(entity)) is not None:
                 matcher.meet(page.events, self._adding_pairs, is_log=True)

@@ -24,12 +24,13 @@ from crdtsync.hub.schema.dry_run.scratch import Previous
 from crdtsync.hub.schema.dry_run.systems import ReadOnly
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.derived.derivation import Derivation
-from crdtsync.hub.stages.gate import addresses, allowances
+from crdtsync.hub.stages.gate import addresses
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.remapping import remap_links
 from crdtsync.hub.stages.merge.write_checks import comparable
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import allowances
 
 Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known
 

@@ -24,13 +24,12 @@ from crdtsync.hub.safety.verification.tally import Tally
 from crdtsync.hub.safety.verification.timing import Timing
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
-from crdtsync.hub.store.logs import heartbeats, verifications
+from crdtsync.hub.store.logs import allowances, heartbeats, verifications
 from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.tasks.activity import Poll

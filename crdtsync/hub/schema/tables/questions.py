@@ -20,8 +20,8 @@ from crdtsync.hub.rules.migrations.holds import Holds, load_holds
 from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.rules.migrations.questions import PATIENCE_SECONDS, QUIET_SECONDS, is_gathering
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import allowances
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.state import State
 

@@ -14,7 +14,6 @@
 | `equal_rows` | checks that it is no other row, which differs only in unsynced columns      |
 | `unseen_children` | refuses a deletion whose cascade would take another site's new row     |
 | `cascades`   | counts the rows that foreign keys would take along with deletions           |
-| `allowances` | the answers that a person has given for later cases too                     |
 | `addresses`  | notices that a flow has another table or key than before                    |
 | `survey`     | notes the rows that a target has before the hub's first write               |
 """

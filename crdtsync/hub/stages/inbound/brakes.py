@@ -31,9 +31,9 @@ from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.spec import COPIES, HubConfig
 from crdtsync.hub.stages.edits.aliases import PageAliases, keys_under
 from crdtsync.hub.stages.edits.filters import columns_of
-from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound.routine_deletions import RoutineDeletions
 from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.logs import allowances
 from crdtsync.hub.store.state import BRAKES, State
 
 WINDOW_SECONDS = 60

@@ -18,6 +18,7 @@
 | `reloads`      | the request to read the hub file again, and each hub's outcome        |
 | `purges`       | the request to rewrite the files after an erasure, and the answers    |
 | `allowance`    | what an answer with `--always` covers                                 |
+| `allowances`   | the answers that a person has given for later cases too               |
 | `histogram`    | latencies in narrow buckets, and their percentiles                    |
 | `alerts`       | early warnings, and what each receiver of notifications has been told |
 | `stats`        | counters and latencies since this node's hub started                  |

@@ -1,4 +1,4 @@
-"""What an answer with `--always` allows.  A question offers it, and `stages/gate/allowances.py` keeps it."""
+"""What an answer with `--always` allows.  A question offers it, and `allowances.py` keeps it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from typing import Literal
 
 from msgspec import Struct
 
-Kind = Literal["event", "repair", "reload", "swap", "truncate", "empty-swap", "dropped-column", "dropped-table"]
+Kind = Literal[
+    "event", "repair", "reload", "swap", "truncate", "empty-swap", "same-ids", "dropped-column", "dropped-table"
+]
 LOADS: frozenset[Kind] = frozenset(("reload", "swap"))  # after which the table has rows again
 EMPTYINGS: frozenset[Kind] = frozenset(("truncate", "empty-swap"))
 
@@ -17,6 +19,7 @@ PASSES: dict[Kind, str] = {
     "swap": "when a new table takes this one's place, {rows} records that it lacks are deleted",
     "truncate": "when this table is emptied, its records are deleted",
     "empty-swap": "when an empty table takes this one's place, its records are deleted",
+    "same-ids": "when this table is loaded again, a row is taken for the record that had its id",
     "dropped-column": "the columns that its source drops are dropped in {system}",
     "dropped-table": "the tables that its source drops are dropped in {system}",
 }

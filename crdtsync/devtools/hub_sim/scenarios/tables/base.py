@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.devtools.hub_sim.held import HeldRow, known_values
+from crdtsync.devtools.hub_sim.held import HeldRow, known_values, side_by_tags
 from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
@@ -188,6 +188,8 @@ class Tables(Scenario):
         system = conflict["flow"].partition(".")[0]
         if conflict["sides"][0]["value"] == WENT_BACK:
             return {"side": system} if system in self._gone_back else None
+        if conflict["kind"] == "reused":
+            return {"side": side_by_tags(conflict)} if system in self._gone_back else None
         if conflict["kind"] == "gap" and system == CACHE:
             self.cache.flush()
         if conflict["kind"] == "gap" and self.layout.directions.get(system) == "out":
