@@ -16,6 +16,7 @@ from crdtsync.hub._native import Agreement, packed_keys
 from crdtsync.hub.commerce.orders.elements import ElementMapper
 from crdtsync.hub.commerce.orders.stage import missed_elements
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
+from crdtsync.hub.config.ids import column_of, field_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.kit import codec, expressions
@@ -117,6 +118,14 @@ class Side:
 
     def begin_pass(self, connector: Connector) -> None:
         """Take the connector that describes the table whose rows are compared next."""
+
+    def unique_fields(self, connector: Connector) -> set[str]:
+        """Return the fields whose columns are unique by themselves, apart from the key and the references."""
+        flow = self.flow
+        if not connector.can("catalogue") or (table := connector.catalogue().table(flow.resource)) is None:
+            return set()
+        keys = {*map(column_of, flow.key_paths), *(column for key in table.foreign_keys for column in key.columns)}
+        return {field_of(flow, key[0]) for key in table.unique_keys if len(key) == 1 and key[0] not in keys} - {""}
 
     def key(self, event: Event) -> str:
         """Raises Invalid."""

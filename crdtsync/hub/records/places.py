@@ -163,6 +163,15 @@ class Places:
         """Where the system has a record, or would get it.  None while another row is in that place."""
         return self.get(key).location or (key if key in self.records_at(key) else None)
 
+    def chains_of(self, keys: Sequence[str]) -> list[str]:
+        """Return these records with all that they wait for, or that wait for them, as far as they are out of place."""
+        found, due = dict[str, None](), list(keys)
+        while due:
+            if (key := due.pop()) not in found and (place := self.get(key)).location:
+                found[key] = None
+                due += [*place.records, place.location]
+        return list(found)
+
     @property
     def last_change(self) -> Version:
         """The version in the system's log in which a row last left its key, or None."""
@@ -240,6 +249,12 @@ class Places:
         place = self.get(location)
         self.put(location, replace(place, records=(*place.records, key)))
         self._set_location(key, location, edit)
+
+    def expect_at_own_key(self, key: str) -> None:
+        """Give up the move of a record's row.  A row that was in its way may have been replaced already."""
+        if self.get(key).doomed:
+            self.finish_move(key, "")
+        self.relocate(key, key)
 
     def release(self, key: str) -> None:
         """The system no longer has a row for a record."""

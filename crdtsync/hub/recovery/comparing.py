@@ -55,7 +55,8 @@ class Comparing(Pass):
             self.repairs.take(events)
             yield from self._rest(asked_system=True)
         yield from self._timing.catch_up(self._clock.time())
-        if self._drop_moves(lambda key, _: key in unfound or self._may_be_other_row(key)) or unfound:
+        unique = set() if self._gap.has_gone_back else self._side.unique_fields(self._job.connector)
+        if self._drop_moves(lambda key, _: key in unfound or self._may_be_other_row(key, unique)) or unfound:
             raise Abandoned  # the next pass lists those rows under their own keys
         kept = [each.key for each in comparison.expected(sorted(comparison.confirmed)) if each.link.exists]
         if kept and self._lacks_row(*kept):
@@ -101,17 +102,19 @@ class Comparing(Pass):
         LinkNotes(self._job.pipeline, self._side).finish_moves(self._clock.time(), self._lacks_row)
         self._drop_moves(lambda key, old_key: self._lacks_row(old_key))
 
-    def _may_be_other_row(self, key: str) -> bool:
+    def _may_be_other_row(self, key: str, unique: set[str]) -> bool:
         """A changed row under the old key may be another record's after a forgotten swap, and must not be moved.
 
         Moves are stored before they are sent, so only a hub that has lost a part of its state can have forgotten one.
+        An unchanged text in a `unique` field proves that the row is the record's own, unless a restore has freed it.
         """
         is_successor = self._job.source.gaps.taken_over_at or not self._job.pipeline.layouts.standing.alone
         if not (self._gap.state_time or is_successor):
             return False
         work, route = Work(self._job.pipeline.state), self._side.route
         link = work.link(work.record(self._flow.entity, key), route.link_prefix)
-        return self._gap.lacks_base and link.found is not None and bool(link.found.base)
+        changed = link.found.base.keys() if link.found and self._gap.lacks_base else set()
+        return bool(changed) and not any(isinstance(link.known.get(name), str) for name in unique - changed)
 
     def _drop_moves(self, is_doubtful: Callable[[str, str], bool]) -> bool:
         """Expect some records under their own keys instead of their old ones.  Return whether there were any."""
@@ -122,11 +125,8 @@ class Comparing(Pass):
             has_dropped |= bool(moved)
             with pipeline.work() as work:
                 work.atomic = True
-                for key in moved:
-                    # The row under the old key is that key's record's now, so that record's own move has to go too.
-                    while old := Places(work, route).get(key).location:
-                        self._drop_move(work, key)
-                        key = old
+                for key in Places(work, route).chains_of(moved):  # or a key would have two records, or none
+                    self._drop_move(work, key)
         return has_dropped
 
     def _drop_move(self, work: Work, key: str) -> None:
@@ -139,6 +139,4 @@ class Comparing(Pass):
             gaps.doubt_row(link, work.clock.unique_id(), knows_base=not self._gap.lacks_base)
             record.dirty[route.link_prefix] = route.rules
             record.touch(())
-        if places.get(key).doomed:  # the row that was in the way may have been replaced already
-            places.finish_move(key, "")
-        places.relocate(key, key)
+        places.expect_at_own_key(key)
