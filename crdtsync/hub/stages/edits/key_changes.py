@@ -155,7 +155,7 @@ class KeyChanges:
         if places.is_moving(key) or work.record(self._entity, key).merged.exists or self._link(work, key).may_exist:
             return False
         places.finish_move(old_key, key)
-        self.note_departure(work, old_key, arrival)
+        self.note_departure(work, old_key, arrival, key)
         work.flush(atomic=True)
         return True
 
@@ -336,7 +336,7 @@ class KeyChanges:
         if not arrival.event.deleted:  # with its version in the link, the deletion would pass for a repeat
             for record_key in moved:
                 self._advance(work, record_key, arrival)
-        self.note_departure(work, origin, arrival)
+        self.note_departure(work, origin, arrival, key)
         work.end_step(atomic=True)
 
     def note_echo(self, work: Work, reading: Reading) -> None:
@@ -356,7 +356,7 @@ class KeyChanges:
         places.relocate(record_key, key)
         aliases.follow_row(work, self._route, arrival, location, key)
         self._advance(work, record_key, arrival)
-        self.note_departure(work, location, arrival)
+        self.note_departure(work, location, arrival, key)
         return location
 
     def _expect_misdirected_writes(self, work: Work, arrival: Arrival, record_key: str, key: str) -> None:
@@ -406,9 +406,14 @@ class KeyChanges:
         moved = record.merged.moved
         return moved is not None and moved.link == self._route.link_prefix and not self._route.rules.at_branch
 
-    def note_departure(self, work: Work, location: str, arrival: Arrival) -> None:
-        """Earlier events under a key that a row has left must not reach another record when they are read again."""
+    def note_departure(self, work: Work, location: str, arrival: Arrival, to: str = "") -> None:
+        """Earlier events under a key that a row has left must not reach another record when they are read again.
+
+        Nor must the hub's own move `to` another key be carried out again if the log is lost before the page ends.
+        """
         places = Places(work, self._route)
+        if arrival.event.own:
+            SentMoves(work.state, self._route.flow.system).note_shown(work, self._route, location, to)
         if self._route.exact and arrival.origin.kind == "stream":
             places.note_change(arrival.version)
         for key in places.records_at(location):
