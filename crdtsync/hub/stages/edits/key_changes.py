@@ -39,7 +39,7 @@ from crdtsync.hub.records.unmerged import is_merged, new_edits
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.presence import last_contact
 from crdtsync.hub.stages.edits import aliases
-from crdtsync.hub.stages.edits.overlaps import is_news, note_survivor
+from crdtsync.hub.stages.edits.overlaps import is_news, note_survivor, rows_key
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.contested_deletions import is_about_edits
 from crdtsync.hub.stages.merge.renaming import Renamer
@@ -108,12 +108,18 @@ class KeyChanges:
         self._return_parked(work, location, arrival)
         return located
 
-    def request(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
-        """Ask the office for the rename.  Until it answers, the row's events go to the record under its old key."""
+    def request(self, work: Work, arrival: Arrival, record_key: str, key: str, newcomer: str = "") -> Located:
+        """Ask the office for the rename.  Until it answers, the row's events go to the record under its old key.
+
+        `newcomer` is the provisional key of a new row that has shared the old key, and stays there.
+        """
         self._merge_first(work, arrival, record_key, key)
         unseen = Places(work, self._route).get(record_key).key_edit
-        self._move_only_row(work, arrival, record_key, key)
+        location = self._move_only_row(work, arrival, record_key, key)
         request_rename(work, self._route.link_prefix, record_key, key, arrival, unseen)
+        if newcomer:
+            work.late[rows_key(self._route.link_prefix, record_key)] = None
+            self._place_new_row(work, arrival, newcomer, location)
         work.flush(atomic=True)
         return Located([record_key], is_renamed=True)
 
@@ -239,12 +245,15 @@ class KeyChanges:
         """Give a new row a provisional key, since the office has yet to rename the record that has its own."""
         work.flush()
         provisional = provisional_key(work)
+        self._place_new_row(work, arrival, provisional, key)
+        work.flush(atomic=True)
+        return Located([provisional])
+
+    def _place_new_row(self, work: Work, arrival: Arrival, provisional: str, key: str) -> None:
         self._expect_misdirected_writes(work, arrival, provisional, key)
         Places(work, self._route).relocate(provisional, key)
         self._advance(work, provisional, arrival)
         request_rename(work, self._route.link_prefix, provisional, key, arrival)
-        work.flush(atomic=True)
-        return Located([provisional])
 
     def report_replacement(self, work: Work, record_key: str, key: str) -> None:
         """Report a change of key that is no rename, if another site may have unsent edits of the row."""

@@ -13,7 +13,7 @@ from crdtsync.hub.config.adapting import key_lookup
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
-from crdtsync.hub.records.key_requests import open_request, withdraw_request
+from crdtsync.hub.records.key_requests import open_request, provisional_key, withdraw_request
 from crdtsync.hub.records.merged import WHOLE_RECORD, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
@@ -269,8 +269,11 @@ class KeyReader:
         rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
         if rest is not None and work.is_joining_steps:  # the key had two rows, whose records need merges in between
             work.flush()
-        if rest is None and self._awaits_answer(work, arrival, record_key, key):
-            return self._changes.request(work, arrival, record_key, key)
+        if (rest is None or rest.is_newcomer) and self._awaits_answer(work, arrival, record_key, key):
+            newcomer = provisional_key(work) if rest else ""
+            if rest is not None:
+                self._overlaps.set_apart(work, work.record(self._entity, record_key), old_key, rest, arrival, newcomer)
+            return self._changes.request(work, arrival, record_key, key, newcomer)
         is_placed = Places(work, route).is_moving(record_key)
         if is_placed and rest is not None and not rest.is_newcomer and record_key != key:  # the record's row stays
             return replace(self._at(work, reading, key), replaced=[record_key], is_placed=False)
@@ -297,8 +300,7 @@ class KeyReader:
         if rest is None and self._changes.is_outdated(work, arrival, record_key, key):
             return self._changes.overrule(work, arrival, record_key, key)
         if rest is not None:
-            self._overlaps.take_back(work, work.record(self._entity, record_key), rest.earlier)
-            self._overlaps.keep_newcomer(work.record(self._entity, record_key), old_key, rest.snapshot, arrival)
+            self._overlaps.set_apart(work, work.record(self._entity, record_key), old_key, rest, arrival, record_key)
         located = self._changes.rename(work, reading, record_key, key)
         if rest is not None and (located is None or not located.is_renamed):
             self._overlaps.drop_newcomer(work, old_key)

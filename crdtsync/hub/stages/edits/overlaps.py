@@ -134,9 +134,13 @@ class Overlaps:
                 record.touch([name])
                 record.dirty[self._route.link_prefix] = self._route.rules
 
-    def keep_newcomer(self, record: Record, old_key: str, snapshot: Snapshot, arrival: Arrival) -> None:
-        """Call it before a rename, which is committed earlier than the record of the row that stays under `old_key`."""
-        record.rows[newcomer_key(self._route.link_prefix, old_key)] = [arrival.version, record.key, snapshot]
+    def set_apart(self, work: Work, record: Record, old_key: str, rest: Rest, arrival: Arrival, key: str) -> None:
+        """Take the values of the row that stays under `old_key` from a record, and keep them for the record `key`.
+
+        Call it before a rename or a request for one, which is committed earlier than that record.
+        """
+        self.take_back(work, record, rest.earlier)
+        record.rows[newcomer_key(self._route.link_prefix, old_key)] = [arrival.version, key, rest.snapshot]
 
     def take_newcomer(self, work: Work, old_key: str, arrival: Arrival) -> tuple[str, Snapshot] | None:
         """The record's key and the snapshot that were kept for this event.  They go when that record is stored."""
