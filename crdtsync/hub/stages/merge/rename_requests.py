@@ -148,6 +148,9 @@ class _Answer:
                 renamer.refuse(work, record, request.id)
             else:
                 renamer.take_edit(work, record, request.to, _arrival(request), request.unseen, request.id)
+                if is_parking_key(request.key):  # its edits could not be merged while it was parked
+                    self._commit()
+                    work.record(self._entity, request.to).touch(None)
             self._commit()
         return len(chain)
 
