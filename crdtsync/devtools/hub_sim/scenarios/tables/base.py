@@ -205,7 +205,8 @@ class Tables(Scenario):
         """Choose the side whose preview has the most of the applications' last writes, and give up the others."""
         tag, now = row.values.get("tag", ""), self.world.clock.time()
         self._decisions.restores |= dict.fromkeys(row.restored, now)
-        if self.layout.directions[source := row.restored[0] if row.restored else SOURCE] == "in":
+        source = row.restored[0] if row.restored else SOURCE
+        if self.layout.directions[source] == "in" and (row.restored or not self.layout.systems("both")):
             return source  # no other answer would reach it
         steps = steps_by_tag(self.databases)
         is_new = tag in steps and all(step.after for step in steps[tag])  # it may have a deleted row's id
