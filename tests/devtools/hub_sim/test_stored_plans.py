@@ -70,6 +70,25 @@ def test_a_deletion_that_is_read_again_spares_the_row_that_the_hub_has_moved_to_
 
 
 @pytest.mark.long
+def test_a_move_whose_echo_was_read_is_not_carried_out_again_after_a_lost_log():
+    """The page fails after that echo, and the hub has inserted another row under the old key."""
+    assert_passes(load("log-is-lost-after-the-echo-of-a-move"))
+
+
+@pytest.mark.long
+def test_a_held_row_is_moved_although_a_new_row_has_shared_its_key():
+    assert_passes(load("new-row-shares-a-held-key"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["edited-row-waits-for-a-key", "edited-row-has-to-free-its-key"])
+def test_a_row_that_was_edited_in_a_lost_log_is_moved_and_not_replaced(name):
+    verdict = run(load(name))
+    assert verdict.ok, verdict.summary()
+    assert not verdict.counters["row deleted by the hub"]
+
+
+@pytest.mark.long
 def test_a_rename_that_is_read_late_loses_to_a_later_one():
     assert_passes(replace(load("two-renames-are-read-out-of-order"), order=2))
 

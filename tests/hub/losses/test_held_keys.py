@@ -2,8 +2,10 @@
 
 import pytest
 
+from crdtsync import errors
 from crdtsync.hub.operations import actions
 from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.stages.edits.key_changes import KeyChanges
 from tests.hub.losses.site import execute, flow, rows
 from tests.lengths import first_few
 
@@ -117,19 +119,94 @@ def test_a_row_that_moves_on_to_a_free_key_needs_no_answer(site, held):
     held.ends_with([("3", "Bench", "Bench"), ("4", "Lamp", "Lamp")], "43")
 
 
-def test_a_dropped_move_leaves_no_row_without_a_record(site):
-    """The desk is expected under its new key again, so the row under its old key must not wait for the lamp's move."""
-    erp, branch = site.database("erp"), site.database("branch")
-    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', 10)")
-    site.start(flow("erp", "in") + flow("branch"), nodes="ab")
+def start_with_deferred_keys(site, items):
+    schema = "CREATE TABLE items (id TEXT NOT NULL, name TEXT, note TEXT); CREATE UNIQUE INDEX ids ON items (id)"
+    erp, branch = site.database("erp", schema), site.database("branch", schema)
+    erp.deferred_keys = {"items"}
+    execute(erp, f"INSERT INTO items (id, name) VALUES {items}")
+    columns = 'map = { name = "name" }'
+    site.start(flow("erp", "in", columns) + flow("branch", "both", columns), nodes="ab")
+    execute(branch, "UPDATE items SET note = name")
+    return erp, branch
+
+
+def hold_lamp(site, branch):
+    site.kill("a")
+    execute(branch, "UPDATE items SET name = 'Torch' WHERE name = 'Lamp'")
+    branch.lose_log()
+    assert site.question()["held"] == {"items": 1}
+
+
+def test_a_parked_record_that_waits_for_a_held_key_keeps_its_edits(site):
+    erp, branch = start_with_deferred_keys(site, "('1', 'Lamp'), ('2', 'Desk'), ('3', 'Bench')")
+    hold_lamp(site, branch)
+    with erp.transaction() as transaction:
+        transaction.update("items", {"name": "Bench"}, {"id": "2"})
+        transaction.update("items", {"name": "Desk"}, {"id": "1", "name": "Table"})
+        transaction.update("items", {"name": "Lamp"}, {"id": "4"})
+    site.wait(3)
+    site.answer("branch")
+    site.until(lambda: rows(branch) == [("1", "Table", "Desk"), ("2", "Bench", "Bench"), ("4", "Torch", "Lamp")])
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_row_that_has_shared_a_key_for_a_moment_gets_a_record_of_its_own(site, monkeypatch, is_held, fails):
+    """The page `fails` between the commit of its earlier events and that of the change of key."""
+    erp, branch = start_with_deferred_keys(site, "('1', 'Lamp')")
+    if is_held:
+        hold_lamp(site, branch)
+    failures, note = [errors.DiskFull("The disk is full.")] * fails, KeyChanges._note_new_location
+
+    def fail_once(*arguments):
+        if failures:
+            raise failures.pop()
+        return note(*arguments)
+
+    monkeypatch.setattr(KeyChanges, "_note_new_location", fail_once)
+    with erp.transaction() as transaction:
+        transaction.insert("items", {"id": "1", "name": "Desk"})
+        transaction.update("items", {"name": "Lamp"}, {"id": "2"})
+    site.wait(3)
+    if is_held:
+        site.answer("branch")
+    site.until(lambda: rows(branch) == [("1", "Desk", None), ("2", "Torch" if is_held else "Lamp", "Lamp")])
+    assert site.conflicts() == site.letters() == failures == []
+
+
+def take_over_before_two_moves(site, unlogged, constraint=""):
+    """The lamp is to follow the desk.  Return the two databases, of which the branch has lost a statement's log."""
+    schema = f"CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT {constraint}, price INTEGER, note TEXT)"
+    erp, branch = site.database("erp", schema), site.database("branch", schema)
+    execute(erp, "INSERT INTO items (id, name, price) VALUES ('1', 'Lamp', 10), ('2', 'Desk', 10)")
+    columns = 'map = { name = "name", price = "price" }'
+    site.start(flow("erp", "in", columns) + flow("branch", "both", columns), nodes="ab")
+    execute(branch, "UPDATE items SET note = name")
     site.time.may_step = lambda task: not task.name.startswith("out/")
     execute(erp, move(2, 3))
     execute(erp, move(1, 2))
     site.wait(1)
     site.kill("a")
-    execute(branch, "UPDATE items SET price = 20 WHERE id = '2'")
+    execute(branch, unlogged)
     branch.lose_log()
     site.time.may_step = lambda task: True
+    return erp, branch
+
+
+@pytest.mark.parametrize("key", "12")
+@pytest.mark.parametrize("statement", ["UPDATE items SET price = 20", "DELETE FROM items"])
+def test_a_dropped_move_leaves_each_key_with_one_record(site, statement, key):
+    """A record is expected under its new key again, so the moves before and behind its own have to go too."""
+    erp, branch = take_over_before_two_moves(site, f"{statement} WHERE id = '{key}'")
     site.answer("hub")
-    site.until(lambda: rows(branch) == rows(erp))
+    site.until(lambda: [row[:3] for row in rows(branch)] == [row[:3] for row in rows(erp)])
+    assert site.conflicts() == site.letters() == []
+
+
+@pytest.mark.parametrize("key", "12")
+def test_an_edited_row_that_has_kept_its_unique_text_is_moved_with_its_own_columns(site, key):
+    _, branch = take_over_before_two_moves(site, f"UPDATE items SET price = 20 WHERE id = '{key}'", "UNIQUE")
+    assert site.question()["held"] == {"items": 1}
+    site.answer("hub")
+    site.until(lambda: rows(branch) == [("2", "Lamp", 10, "Lamp"), ("3", "Desk", 10, "Desk")])
     assert site.conflicts() == site.letters() == []

@@ -273,8 +273,10 @@ def test_an_answer_keeps_the_earlier_changes_of_a_source_whose_log_is_behind(sit
     assert site.conflicts() == site.letters() == []
 
 
-def test_the_comparison_finds_the_rows_of_a_chain_of_forgotten_moves(site):
-    erp, branch = site.database("erp"), site.database("branch")
+@pytest.mark.parametrize("constraint", ["", "UNIQUE"])
+def test_the_comparison_finds_the_rows_of_a_chain_of_forgotten_moves(site, constraint):
+    schema = f"CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT {constraint}, price INTEGER)"
+    erp, branch = site.database("erp", schema), site.database("branch", schema)
     flows = flow("erp", "in") + flow("branch")
     execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', 10)")
     site.start(flows)
