@@ -45,11 +45,13 @@ def choices(parts: list[Row], answer: str) -> Iterator[tuple[Row, Row]]:
 
     With a system's side, another system's table gets the hub's records.
     """
+    about_ids = (side["system"] for part in parts if part["kind"] == "reused" for side in part["sides"])
+    is_system = answer not in (SUM, MERGE, *about_ids)
     for part in parts:
         sides = {side["system"]: side for side in part["sides"]}
         if answer in sides:
             yield part, sides[answer]
-        elif is_about_flow(part) and answer not in (SUM, MERGE) and "hub" in sides:
+        elif is_system and is_about_flow(part) and "hub" in sides:
             yield part, sides["hub"]
 
 

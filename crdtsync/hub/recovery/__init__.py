@@ -23,7 +23,8 @@ Start with `rule.py`.  It says when a table has a *trusted base*, and decides th
 | `references`      | lists the foreign keys that those two follow, and the columns that databases compute  |
 | `held_question`   | does that for all, asks one question, and carries out its answer                      |
 
-Any other table has kept its base, so each difference is its own edit, at an unknown time.  It goes through five steps.
+Any other table has kept its base, so each difference is its own edit, at an unknown time.  It goes through five steps,
+of which the first and the third concern all tables.
 
 1. **Notice, and stop writing.**  A row may be the only trace of an edit, so the table gets no write until it is read.
 

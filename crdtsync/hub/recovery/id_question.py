@@ -25,12 +25,14 @@ from crdtsync.hub.store.state import State
 log = logging.getLogger("crdtsync.hub")
 
 SAME, NEW = "same", "new"
-SAME_IDS = Allowance("same-ids")
+ALLOWANCES = {SAME: Allowance("same-ids"), NEW: Allowance("new-ids")}
+ALWAYS = "From now on, the answer `same` or `new` holds whenever this table is loaded again."
 SHOWN_MAX = 20  # rows, whose ids are offered as sides
 IDS_AT_ONCE = 10_000
 REASON = (
     "{system} was restored, or {table} was loaded again. Rows that have a record's id but other values, and may be "
-    "new ones: {count:,}. Their ids go from {low} to {high}. The hub reads nothing from {system} until you answer. "
+    "new ones: {count:,}. Their ids go from {low} to {high}. Until you answer, the hub reads nothing from {system}, "
+    "and writes nothing to that table. "
     "If a job reloads this table, name the fields that identify a row in the entity's `match`."
 )
 
@@ -74,7 +76,7 @@ class IdQuestion:
         ]
         for side, winner in zip(row["sides"], (flow.system, "hub"), strict=False):
             side["results"] = [flow_conflicts.result(record, name, now, now[winner]) for record, name, now in fields]
-        row |= {"incident": True, "always": SAME_IDS.sentence(flow.system) if is_load else ""}
+        row |= {"incident": True, "always": ALWAYS if is_load else ""}
         log.warning("%s Decide with: crdtsync hub conflicts show %s", reason, row["id"])
         with self._store.bucket.batch():
             self._store.rows.put(state.OPEN_CONFLICTS + row["id"], row)
@@ -99,10 +101,13 @@ class IdQuestion:
         store, asked = self._store, self._store.rows.get(self._key, {})
         if asked and "side" not in asked and (side := flow_conflicts.winner_of(store, asked["id"])):
             if closed := flow_conflicts.answered_for_always(store, asked["id"]):
-                allowances.allow(store, route.flow, route.fingerprint, SAME_IDS, closed)
+                allowances.allow(store, route.flow, route.fingerprint, ALLOWANCES[side], closed)
             store.rows.put(self._key, asked := asked | {"side": side})
-        if is_load and SAME_IDS.kind in allowances.allowed(store, route.flow, route.fingerprint):
+        allowed = allowances.allowed(store, route.flow, route.fingerprint) if is_load else {}
+        if ALLOWANCES[SAME].kind in allowed:
             return math.inf, math.inf
+        if ALLOWANCES[NEW].kind in allowed:
+            return -math.inf, -math.inf
         if (side := asked.get("side", SAME)) == SAME:
             return asked["high"] if "side" in asked else -math.inf, math.inf
         first_new = int(side) if side != NEW else -math.inf if asked["low"] is None else asked["low"]

@@ -1,5 +1,8 @@
 """Decides what counts as proof after a gap.  The hub acts alone only on proof, and otherwise asks a person.
 
+A *gap* is a time for which a log does not say what has changed.  It is stored, and the table gets no write until it has
+been compared.  Missing rows go only as far as the gate's policy or a person allows; see `questions.py`.
+
 A *link* is the hub's note of what one system has of a record.  A table has a *trusted base* if its links show all that
 the hub has given it.  Each difference from the link is then that side's own edit, at an unknown time.  A counter's is
 added.  Any other is taken if the record still has the value that it has replaced, even if another side has changed that
@@ -8,6 +11,7 @@ and changed it back.  If another side has set a different value, which may be th
 The base is lost
 
 - if the table has gone back in time, or its database lacks the number of a delivery that it has answered;
+- if a load has put rows under local ids, and nothing proves that they are the records of those ids;
 - if the table is two-way, and the gap may hide writes of the hub: those of a lost state, or a delivery without answer;
 - if a two-way table without a key lacks a row after its system has lost its log.  An update looks like a missing row
   and a new one there, so merging two sides' changes could leave a row in two forms.

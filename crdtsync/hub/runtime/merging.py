@@ -29,7 +29,7 @@ from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import HAD_BRANCHES
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.stages.merge.calls import keys_with_calls, notes_of_calls
+from crdtsync.hub.stages.merge.calls import CALLS, keys_with_calls, notes_of_calls
 from crdtsync.hub.stages.merge.races import RACES, notes_of
 from crdtsync.hub.stages.merge.repeats import contested_counters
 from crdtsync.hub.stages.merge.service_edits import races_in
@@ -162,14 +162,14 @@ def _is_last_page(consumer: Consumer, batch: ChangeBatch) -> bool:
 
 def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
     """The maps in a batch that are not as the hub wrote them, or whose calls have cancelled out and left notes."""
-    changes, is_checked = {}, entity in store.rows.get(state.CHECKED, ())
+    changes, has_notes = {}, any(store.bucket.keys(CALLS))
     for change in batch:
         if (key := store.names.whole_name(change.key)[len(entity) + 1 :]) and change.type == "map":
             changes[key] = change
     return {
         key: change.time_ms / 1000 if change.time_ms and change.time_exact else 0
         for (key, change), merged in zip(changes.items(), load_published(store, entity, changes), strict=True)
-        if merged.values != (change.value or {}) or (is_checked and notes_of_calls(store, f"{entity}:{key}"))
+        if merged.values != (change.value or {}) or (has_notes and notes_of_calls(store, f"{entity}:{key}"))
     }
 
 

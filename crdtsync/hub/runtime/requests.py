@@ -245,8 +245,9 @@ def _erase_examples(pipeline: Pipeline, entity: str, keys: set[str]) -> None:
                 else side
                 for side in row["sides"]
             ]
-            if effects and (effects, sides) != (row["effects"], row["sides"]):
-                rows.put(prefix + id, row | {"effects": effects, "sides": sides})
+            erased = row | {"sides": sides} | ({"effects": effects} if effects else {})
+            if erased != row:
+                rows.put(prefix + id, erased)
     for flow in (flow for flow in pipeline.config.flows_about(entity) if flow.outbound):
         claims = Claims(pipeline.state, flow)
         claims.put({key: replace(claim, example="") for key, claim in claims.of(list(keys)).items() if claim.example})

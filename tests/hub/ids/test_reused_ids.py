@@ -7,7 +7,7 @@ import pytest
 import crdtsync.hub
 from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import compile_routes
-from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations import actions, incidents, views
 from crdtsync.hub.recovery.proofs import Proofs
 from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
@@ -306,6 +306,42 @@ def test_an_answer_about_a_reload_holds_for_the_next_only_with_always(hub, offic
             assert office(LINES) == before
             actions.resolve(running.pipeline.state, id, by="me", reason="A job.", side="same", always=night == 1)
         until_all([office], lambda db: db(LINES), branch(LINES))
+
+
+@pytest.mark.long
+def test_a_job_that_gives_the_ids_to_new_rows_is_asked_about_once(hub, office, branch):
+    running = sync_lines(hub, office, branch)
+    store, answered = running.pipeline.state, []
+
+    def has_followed():
+        for row in rows(running, state.OPEN_CONFLICTS):
+            if row["id"] not in dict(answered):
+                answered.append((row["id"], row["kind"]))
+                side = "new" if row["kind"] == "reused" else "branch"
+                actions.resolve(store, row["id"], by="me", reason="A job.", side=side, always=bool(row["always"]))
+        return sorted(office(LINES)) == sorted(branch(LINES))
+
+    for _ in range(2):
+        reload_lines(running, branch, "product = product || 'x'")
+        until(has_followed, 90)
+    assert [kind for _, kind in answered].count("reused") == 1
+
+
+@pytest.mark.long
+def test_an_erasure_reaches_the_preview_of_such_rows(hub, office, branch):
+    running = sync_lines(hub, office, branch)
+    reload_lines(running, branch, "product = product || 'x'")
+    shown = question(running)["sides"][0]["results"][0]
+    actions.forget(running.pipeline.state, *shown["record"].split(":"), wait=0)
+    until(lambda: shown["value"] not in str(rows(running, state.OPEN_CONFLICTS)))
+
+
+def test_an_answer_about_ids_decides_no_other_part_of_an_incident():
+    reused = {"kind": "reused", "key": "", "sides": [{"system": "same"}, {"system": "new"}, {"system": "17"}]}
+    missing = {"kind": "deletions", "flow": "erp.a", "key": "", "sides": [{"system": "erp"}, {"system": "hub"}]}
+    for side in ("same", "new", "17"):
+        assert list(incidents.choices([reused, missing], side)) == [(reused, {"system": side})]
+    assert list(incidents.choices([reused, missing], "branch")) == [(missing, {"system": "hub"})]
 
 
 @pytest.mark.long

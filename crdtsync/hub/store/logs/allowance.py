@@ -7,8 +7,9 @@ from typing import Literal
 from msgspec import Struct
 
 Kind = Literal[
-    "event", "repair", "reload", "swap", "truncate", "empty-swap", "same-ids", "dropped-column", "dropped-table"
-]
+    "event", "repair", "reload", "swap", "truncate", "empty-swap", "same-ids", "new-ids", "dropped-column",
+    "dropped-table",
+]  # fmt: skip
 LOADS: frozenset[Kind] = frozenset(("reload", "swap"))  # after which the table has rows again
 EMPTYINGS: frozenset[Kind] = frozenset(("truncate", "empty-swap"))
 
@@ -20,6 +21,7 @@ PASSES: dict[Kind, str] = {
     "truncate": "when this table is emptied, its records are deleted",
     "empty-swap": "when an empty table takes this one's place, its records are deleted",
     "same-ids": "when this table is loaded again, a row is taken for the record that had its id",
+    "new-ids": "when this table is loaded again, a changed row under a record's id is taken for a new one",
     "dropped-column": "the columns that its source drops are dropped in {system}",
     "dropped-table": "the tables that its source drops are dropped in {system}",
 }
