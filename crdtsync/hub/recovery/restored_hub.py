@@ -97,7 +97,6 @@ def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
     log.warning("%s The hub reads its sources again before it writes.", reason)
     with pipeline.lock:
         store.rows.put(VERSION_FLOOR, next_version(0, now) - VERSION_STEP)
-        store.rows.put(RESTORED, now)
         for flow in pipeline.config.flows:
             since = _start_of_lost_time(pipeline, flow, state_time)
             if flow.inbound and not flow.dry_run:
@@ -106,6 +105,7 @@ def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
             if flow.outbound:
                 store.rows.put(FORGETFUL + flow.name, True)
             verify_at_once(pipeline, flow, "lost", reason, state_time=since)
+        store.rows.put(RESTORED, now)  # last, since without the gaps it says that the recovery is over
 
 
 def note_return(pipeline: Pipeline, system: str, state_time: float) -> None:
