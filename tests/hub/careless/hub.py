@@ -147,6 +147,10 @@ class Hub:
         listed = json.loads(self.command("conflicts", "list", "--entity", entity, "--limit", 0).out)
         return [each for each in listed if each["kind"] == "held" and each["key"]]
 
+    def drop_letters(self, reason):
+        if ids := [each["id"] for each in json.loads(self.command("dlq", "list").out) if each["reason"] == reason]:
+            assert call("hub", "dlq", "drop", *ids, "--node", self.address).code == 0
+
     def resolve(self, conflict, side):
         """It may be refused, if the hub has replaced the conflict meanwhile."""
         self.command("conflicts", "resolve", conflict["id"], "--side", side, "--reason", "test", "--by", "test")

@@ -6,6 +6,7 @@ import time
 from contextlib import contextmanager
 from functools import partial
 
+from crdtsync.hub.recovery.source import NEWCOMER
 from crdtsync.hub.recovery.undated import UNDATED
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.careless.administrator import Administrator
@@ -154,6 +155,8 @@ class Trial:
                     self._decide()
             elif passes and not self._differences and not any(flow["lag"] for flow in status["flows"]):
                 return
+            elif decides and status["dead_letters"]:
+                self._hub.drop_letters(NEWCOMER)  # as they advise
             verdict = "says that all is well" if passes else f"fails, with {status['open_conflicts']} conflicts"
             assert began < deadline, f"The systems do not come to rest. `status --strict` {verdict}."
             time.sleep(min(max(2 * (time.monotonic() - began), 0.1), 2))  # leaves the hub most of a busy machine

@@ -169,7 +169,7 @@ def test_a_delivery_that_was_not_applied_needs_no_log(sites, kind):
 
 
 @long
-def test_a_role_without_the_table_delivers_and_is_warned(sites, postgres_server):
+def test_a_role_without_the_table_delivers_and_fails_the_check(sites, postgres_server):
     sites.prepare("postgres")
     administrator = Postgres(postgres_server.dsn(urlsplit(sites.branch.url).path[1:]))
     administrator.run("ALTER SCHEMA public OWNER TO postgres", "REVOKE CREATE ON SCHEMA public FROM PUBLIC")
@@ -177,7 +177,7 @@ def test_a_role_without_the_table_delivers_and_is_warned(sites, postgres_server)
     sites.sell()
     sites.have(99)
     with closing(new_connector(sites.running.config, "branch")) as connector:
-        assert [each.warning for each in connector.check() if "cannot number" in each.message] == [True]
+        assert [each.warning for each in connector.check_mark()] == [False]
 
 
 @pytest.mark.parametrize("restarts", [False, True])
