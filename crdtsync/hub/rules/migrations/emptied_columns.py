@@ -19,11 +19,16 @@ from functools import partial
 from itertools import chain, islice, starmap
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.config.routes import Route, compile_routes
+from crdtsync.hub.connector import Connector, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, Column
 from crdtsync.hub.kit.migrations import BlankColumn
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.connecting import connect
@@ -54,6 +59,7 @@ class ValuedRow(NamedTuple):
     """A row that had its record's value in a field when the hub last read it."""
 
     key: str  # of the record
+    field: str
     version: Version
     value: Any  # as its link has it
 
@@ -70,7 +76,7 @@ def valued_rows(store: State, entity: str, prefix: str, field: str, since: float
         link, value = work.link(record, prefix), record.merged.values.get(field)
         is_current = link.exists and link.outside is None and link.synced >= since
         if is_current and value is not None and field in link.known and link.has(field, value):
-            found.append([record.key, link.version, link.known[field]])
+            found.append([record.key, field, link.version, link.known[field]])
     return found, keys[-1] if keys else ""
 
 
@@ -135,15 +141,23 @@ class EmptiedColumns:
         rows = self._rows_with_value(flow, old, new, blank.name)
         if len(first := list(islice(rows, least))) < least:  # a connector takes time for each table of its system
             return False
+        defaults: set[tuple[str, str]] = set()  # fields, each with a value for which the column's default stands
         with closing(connect(self._config, flow.system, self._store)) as connector:
 
             def is_lost(valued: ValuedRow) -> bool:
                 """The row may have yet to follow a change of its record's key."""
+                if (value := (valued.field, repr(valued.value))) in defaults:
+                    return False
                 if (key := Places(Work(self._store), self._route(flow)).system_key(valued.key)) is None:
                     return False
                 named = self._route(flow).mapper.key_data(key)
                 row = connector.with_local_ids(flow, named) if isinstance(connector, Translator) else named
-                return row is not None and blank.is_in_unchanged_row(row, valued.version)
+                if row is None or not blank.is_in_unchanged_row(row, valued.version):
+                    return False
+                if _still_has(connector, self._route(flow), key, valued):
+                    defaults.add(value)
+                    return False
+                return blank.is_in_unchanged_row(row, valued.version)  # the application may have changed it meanwhile
 
             return len(list(islice(filter(is_lost, chain(first, rows)), least))) == least
 
@@ -171,6 +185,21 @@ class EmptiedColumns:
         if spec.is_partitioned:
             return [partial(ask, self._store, number, valued_rows) for number in range(spec.partitions)]
         return [partial(valued_rows, self._store)]
+
+
+def _still_has(connector: Connector, route: Route, key: str, valued: ValuedRow) -> bool:
+    """Return whether the flow reads the value from the row as it is now.  False if the row cannot be read.
+
+    Codes, cents, local ids and transforms give a field other values than its column has, so the default does not tell.
+    """
+    mapper, field = route.mapper, valued.field
+    # The same migration may have renamed the flow's other columns.
+    flow = replace(route.flow, map={name: path for name, path in route.flow.map.items() if name == field})
+    with suppress(Unavailable, NotImplementedError, Invalid, ValueError):
+        (row,) = connector.look_up(flow, [Write(key, mapper.key_data(key), {}, {})])
+        values = (row and mapper.read(row.data)) or {}
+        return field in values and same(values[field], mapper.fields.unseal({field: valued.value})[field])
+    return False
 
 
 def _is_default(route: Route, field: str, column: Column, stored: Any) -> bool:
