@@ -151,6 +151,7 @@ def start_with_lines(site, hub, key):
     site.plan()
     running = site.start(hub)
     eventually(lambda: in_shop(site, "stock"), {"MUG": 40, "CAP": 5})
+    site.await_next_second()
     return running
 
 
@@ -281,6 +282,7 @@ def test_a_shop_sells_on_the_terms_in_the_erps_columns(site, hub):
     eventually(lambda: {sku: each["status"] for sku, each in site.shop.catalogue().items()}, statuses)
     box = site.shop.item("BOX")
     assert (Decimal(box["sale_price"]), box["date_on_sale_from_gmt"]) == (1, "2099-01-01T00:00:00")
+    site.await_next_second()
     site.shop.sell({"BOOK": 1})
     eventually(lambda: [float(tax) for (tax,) in site("SELECT tax FROM orders")], [0.77])
     site.await_next_second()
@@ -414,7 +416,6 @@ def test_an_order_for_a_former_sku_gets_the_renamed_product(site, hub):
 )
 def test_lines_without_ids_still_agree_after_a_change_of_their_sku(site, hub, key):
     running = start_with_lines(site, hub, key)
-    site.await_next_second()
     earlier = site.shop.sell({"CAP": 4, "MUG": 1})
     eventually(lambda: site(LINES.format(2)), [(1, 1), (2, 4)])
     running.stop()
@@ -446,7 +447,6 @@ def add_line(site, order, sku, units):
 @pytest.mark.parametrize("site", ["woo-sqlite", "shopify-sqlite", "woo-postgres"], indirect=True)
 def test_the_lines_for_a_products_former_and_new_sku_are_one_row(site, hub):
     running = start_with_lines(site, hub, "article_id")
-    site.await_next_second()
     order = site.shop.sell({"MUG": 2, "CAP": 1})
     eventually(lambda: site(LINES.format(2)), [(1, 2), (2, 1)])
     site("UPDATE article SET code = 'POT' WHERE code = 'MUG'")
@@ -466,7 +466,6 @@ def test_the_lines_for_a_products_former_and_new_sku_are_one_row(site, hub):
 @pytest.mark.parametrize("site", ["woo-sqlite", "shopify-sqlite"], indirect=True)
 def test_the_lines_of_two_products_that_have_had_one_sku_are_two_rows(site, hub):
     running = start_with_lines(site, hub, "article_id")
-    site.await_next_second()
     order = site.shop.sell({"MUG": 2})
     eventually(lambda: site(LINES.format(2)), [(1, 2)])
     site("UPDATE article SET code = 'POT' WHERE code = 'MUG'")
@@ -486,7 +485,6 @@ def test_the_lines_of_two_products_that_have_had_one_sku_are_two_rows(site, hub)
 
 def test_a_line_for_a_product_that_the_shop_has_made_anew_does_not_overwrite_another(site, hub):
     running = start_with_lines(site, hub, "article_id")
-    site.await_next_second()
     order = site.shop.sell({"MUG": 2})
     eventually(lambda: site(LINES.format(2)), [(1, 2)])
     site("UPDATE article SET code = 'POT' WHERE code = 'MUG'")
