@@ -187,7 +187,7 @@ def test_the_default_of_a_lost_column_that_is_added_again_replaces_no_value(driv
         record = work.record("item", "K")
         link = work.link(record, route.link_prefix)
         assumptions.assume(link, "y", None)
-        Defaults(route, [route], route).assume_in_returned_columns(work, record, link, {"y": value})
+        Defaults(route, [route], route).assume_in_returned_columns(work, record, link, {"y": value}, {"y": value})
         record.dirty[route.link_prefix] = route.rules
     hub.b.read(hub.b.put("K", y=value))
     assert hub.records["K"]["y"] == result

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from decimal import ROUND_HALF_UP, Decimal
+from typing import Any
 
 from crdtsync.hub.config.ids import column_of, holds_rows
 from crdtsync.hub.spec import Adapt, Findings, Flow, HubConfig, Lookup
@@ -19,6 +21,16 @@ def with_holder(value: str, number: int) -> str:
 
 def without_holder(key: str) -> str:
     return HOLDER.sub("", key)
+
+
+def coded(adapt: Adapt, column: str, value: Any) -> Any:
+    """Return the code or the cents that a column has for one of the hub's values.  Any other value stays as it is."""
+    if column in adapt.codes:
+        code = adapt.codes[column].get(value, value) if isinstance(value, str) else value
+        value = Decimal(str(code)) if isinstance(code, float) else code
+    if column in adapt.cents and isinstance(value, Decimal):
+        return int(value.scaleb(2).to_integral_value(ROUND_HALF_UP))
+    return value
 
 
 def key_lookup(flow: Flow) -> Lookup | None:

@@ -42,7 +42,9 @@ class RecoveringFinder:
         if ordinary.has_rivals(record):
             row = Recovery(work, self._route, ordinary.writer, record, arrival, gap)
             sighting.snapshot = row.prepare(sighting.snapshot)
-            ordinary.defaults.assume_in_returned_columns(work, record, sighting.link, sighting.snapshot)
+            ordinary.defaults.assume_in_returned_columns(
+                work, record, sighting.link, sighting.snapshot, arrival.event.data
+            )
         ordinary.take_first_values(sighting)
         with pending_writes.still_awaiting(sighting.link, sighting.snapshot):
             ordinary.take_echo(sighting)

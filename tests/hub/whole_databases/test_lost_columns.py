@@ -327,40 +327,6 @@ def test_an_update_that_empties_a_column_beside_a_migration_asks_nothing(site):
     both_keep(site, [(1, "a", None), (2, "b", None)])
 
 
-def with_words(values, _):
-    return values | {"volume": {7: "large", 1: "small"}[values["volume"]]}
-
-
-def with_codes(data, _):
-    return data | {"size": {"large": 7, "small": 1}[data["size"]]}
-
-
-TRANSLATIONS = {
-    "codes": "adapt.codes.size = { large = 7, small = 1 }",
-    "cents": 'adapt.cents = ["size"]',
-    "transform": f'transform = "{__name__}:with_words"\ntransform_out = "{__name__}:with_codes"',
-}
-
-
-@pytest.mark.parametrize("translation", TRANSLATIONS.values(), ids=TRANSLATIONS)
-def test_a_default_that_the_flow_translates_is_no_lost_value(site, hub, translation):
-    source, target = site.prepare(SQLITE, TWO_WAY, f"CREATE TABLE item ({KEYED} DEFAULT 7)", both_migrate=True)
-    source.run("INSERT INTO item (id, name) VALUES (1, 'a'), (2, 'b')")
-    flows = MAPPED.replace('table_like = "main"\n', "").replace("map = {", f"{translation}\nmap = {{")
-    site.running = hub(site.file.read_text().partition("\n[[flows]]")[0] + flows)
-    has(target, ROWS, [(1, "a", 7), (2, "b", 7)])
-    source.run("CREATE INDEX names ON item (name)", "UPDATE item SET name = 'x' WHERE id = 1")
-    both_keep(site, [(1, "x", 7), (2, "b", 7)])
-
-    source.run("ALTER TABLE item RENAME name TO label", "UPDATE item SET size = 1 WHERE id = 2")
-    both_keep(site, [(1, "x", 7), (2, "b", 1)])
-    source.run(DROP, f"{ADD} DEFAULT 7")
-    until(lambda: "emptied" in str(status_of(site.running)), 30)
-    assert target.run(ROWS) == [(1, "x", 7), (2, "b", 1)]
-    assert "size of item has lost its values" in answer(site, "source")["cause"]
-    both_keep(site, [(1, "x", 7), (2, "b", 7)])
-
-
 def calls_in_comparisons(monkeypatch, name):
     """Return a list of the calls that a method of `Database` gets while the hub compares tables with their models."""
     calls, is_comparing = [], ContextVar("is_comparing", default=False)

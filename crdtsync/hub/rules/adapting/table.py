@@ -8,11 +8,11 @@ from collections import ChainMap, Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from decimal import ROUND_HALF_UP, Decimal
+from decimal import Decimal
 from functools import cached_property
 from typing import Any
 
-from crdtsync.hub.config.adapting import PLACEHOLDER, key_owner, without_holder
+from crdtsync.hub.config.adapting import PLACEHOLDER, coded, key_owner, without_holder
 from crdtsync.hub.connector import Connector, Event, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import LISTED_MAX, NumbersRows
@@ -21,6 +21,7 @@ from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.spelling import joined_key, key_text, split_key
 from crdtsync.hub.rules.adapting.noted_ids import NotedIds
 from crdtsync.hub.rules.adapting.past_keys import PastKeys
+from crdtsync.hub.rules.migrations.defaults import note_looked_up_default
 from crdtsync.hub.spec import Flow, Lookup
 from crdtsync.hub.store.state import digest
 
@@ -115,6 +116,7 @@ class AdaptedTable:
     def read(self, events: Sequence[Event], *, is_logged: bool) -> list[Event | None]:
         """None for a row that stands for no record."""
         found = self._looked_up([event.data for event in events], is_reading=True)
+        self._note_defaults(found)
         rows = (row for event in events for row in (event.data, event.previous or {}))
         counts = self._row_counts(row.get(self._key) for row in rows)
         values = (self._with_past_key(found, event) if is_logged else found for event in events)
@@ -122,6 +124,12 @@ class AdaptedTable:
             self._event(event, self._with_noted_values(own, event.data), counts)
             for event, own in zip(events, values, strict=True)
         ]
+
+    def _note_defaults(self, found: Found) -> None:
+        """A command may have no right to change the notes."""
+        for name, values in found.items() if self._flow.inbound and self._database.term is not None else ():
+            if (column := self._definition.column(name)) and column.has_default:
+                note_looked_up_default(self._database.stored_notes, self._flow, column, values)
 
     def _event(self, event: Event, found: Found, counts: Counter[str]) -> Event | None:
         data, previous, key = dict(event.data), event.previous, event.data.get(self._key)
@@ -253,11 +261,8 @@ class AdaptedTable:
         for column in (name for name in found if row.get(name) is not None):
             ids = found[column].get(_text(row[column]), [])
             row[column] = ids[0] if len(ids) == 1 else None
-        for column in (name for name in self._adapt.codes if name in row):
-            code = self._adapt.codes[column].get(row[column], row[column])
-            row[column] = Decimal(str(code)) if isinstance(code, float) else code
-        for column in (name for name in self._adapt.cents if isinstance(row.get(name), Decimal)):
-            row[column] = int(row[column].scaleb(2).to_integral_value(ROUND_HALF_UP))
+        for column in row.keys() & {*self._adapt.codes, *self._adapt.cents}:
+            row[column] = coded(self._adapt, column, row[column])
         return row | {name: null for name, null in self._nulls.items() if name in row and row[name] is None}
 
     def _lacks_code(self, name: str, row: Row) -> bool:

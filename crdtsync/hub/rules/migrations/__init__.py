@@ -13,6 +13,7 @@ database: `schema/tables/` repeats the changes in the copies.
 | `outcomes`      | what the changes of a table mean for one of its flows                        |
 | `recopies`      | which changes need a new copy of the table, and whether one is possible      |
 | `values`        | what becomes of a value when its column gets another type                    |
+| `defaults`      | recognises a default that a flow has translated                              |
 | `questions`     | asks a person whether a table or a column was renamed                        |
 | `emptied_columns` | what becomes of a column that was dropped and added again                  |
 | `losses`        | what else such a question covers                                             |

@@ -21,20 +21,22 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.connector import Connector, Unavailable, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.kit.catalogue import Catalogue, Column
+from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.migrations import BlankColumn
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.rules.migrations.changes import Answers, Change, Doubt, Kind
+from crdtsync.hub.rules.migrations.defaults import is_default
 from crdtsync.hub.rules.migrations.models import TableModel, model_in
-from crdtsync.hub.rules.migrations.values import is_constant_default
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Version
@@ -142,6 +144,7 @@ class EmptiedColumns:
         if len(first := list(islice(rows, least))) < least:  # a connector takes time for each table of its system
             return False
         defaults: set[tuple[str, str]] = set()  # fields, each with a value for which the column's default stands
+        migrated = self._as_migrated(flow, new)
         with closing(connect(self._config, flow.system, self._store)) as connector:
 
             def is_lost(valued: ValuedRow) -> bool:
@@ -154,12 +157,18 @@ class EmptiedColumns:
                 row = connector.with_local_ids(flow, named) if isinstance(connector, Translator) else named
                 if row is None or not blank.is_in_unchanged_row(row, valued.version):
                     return False
-                if _still_has(connector, self._route(flow), key, valued):
+                if _still_has(connector, migrated, self._route(flow).mapper, key, valued):
                     defaults.add(value)
                     return False
                 return blank.is_in_unchanged_row(row, valued.version)  # the application may have changed it meanwhile
 
             return len(list(islice(filter(is_lost, chain(first, rows)), least))) == least
+
+    def _as_migrated(self, flow: Flow, new: TableModel) -> Flow:
+        """Return a flow that can read the table, although the same migration may have renamed it or other columns."""
+        is_wrapped = flow.adapt or flow.resource in id_columns(self._config, flow.system)  # under its former name
+        paths = {field: flow.map[field] for field in sql.fields_from(flow, new.columns) if field in flow.map}
+        return replace(flow, map=paths, resource=flow.resource if is_wrapped else new.name)
 
     def _rows_with_value(self, flow: Flow, old: TableModel, new: TableModel, name: str) -> Iterator[ValuedRow]:
         """Yield the rows that had their record's value in a column, and not its default."""
@@ -170,11 +179,12 @@ class EmptiedColumns:
             # An older link may have a value of the column's predecessor.
             alteration = naming.altered.get(field) if naming else None
             since = max(old.added_at.get(name, 0), alteration.time if alteration else 0)
+            is_blank = partial(is_default, self._store, route, column, field)
             for read in self._readers(flow.entity):
                 rows, after = read(flow.entity, route.link_prefix, field, since, "")
                 while after:
-                    valued = starmap(ValuedRow, rows)
-                    yield from (each for each in valued if not _is_default(route, field, column, each.value))
+                    valued = (each for each in starmap(ValuedRow, rows) if each.value is not None)
+                    yield from (each for each in valued if not is_blank({field: each.value}))
                     rows, after = read(flow.entity, route.link_prefix, field, since, after)
 
     def _readers(self, entity: str) -> list[Callable[..., tuple[list[Any], str]]]:
@@ -187,22 +197,14 @@ class EmptiedColumns:
         return [partial(valued_rows, self._store)]
 
 
-def _still_has(connector: Connector, route: Route, key: str, valued: ValuedRow) -> bool:
+def _still_has(connector: Connector, flow: Flow, mapper: Mapper, key: str, valued: ValuedRow) -> bool:
     """Return whether the flow reads the value from the row as it is now.  False if the row cannot be read.
 
-    Codes, cents, local ids and transforms give a field other values than its column has, so the default does not tell.
+    Only the row tells what the default stands for under local ids, or if a transform needs the other fields too.
     """
-    mapper, field = route.mapper, valued.field
-    # The same migration may have renamed the flow's other columns.
-    flow = replace(route.flow, map={name: path for name, path in route.flow.map.items() if name == field})
+    field = valued.field
     with suppress(Unavailable, NotImplementedError, Invalid, ValueError):
         (row,) = connector.look_up(flow, [Write(key, mapper.key_data(key), {}, {})])
         values = (row and mapper.read(row.data)) or {}
         return field in values and same(values[field], mapper.fields.unseal({field: valued.value})[field])
-    return False
-
-
-def _is_default(route: Route, field: str, column: Column, stored: Any) -> bool:
-    with suppress(ValueError):
-        return stored is None or is_constant_default(column, route.mapper.fields.unseal({field: stored})[field])
     return False

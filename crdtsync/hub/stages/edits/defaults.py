@@ -31,6 +31,7 @@ from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.mapping.sameness import is_stamp
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.defaults import is_default, value_in_table
 from crdtsync.hub.rules.migrations.models import digest_of_fill, model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
 from crdtsync.hub.rules.migrations.values import is_constant_default
@@ -41,6 +42,7 @@ from crdtsync.hub.store.links.edit import (
     EXISTS,
     INITIAL,
     NEVER,
+    Snapshot,
     Time,
     just_after,
     time_of,
@@ -57,12 +59,16 @@ class Defaults:
     def __init__(self, route: Route, routes: Sequence[Route], writer: Route | None) -> None:
         """`routes` are those of its entity, and `writer` is the one that writes its table."""
         self._route, self._flow, self._writer = route, route.flow, writer
-        self._readers = {each.flow.system: each.flow for each in routes if each.flow.inbound and each.exact}
+        self._routes = {each.flow.system: each for each in routes if each.flow.inbound and each.exact}
+        self._readers = {system: each.flow for system, each in self._routes.items()}
 
-    def assume_in_returned_columns(self, work: Work, record: Record, link: Link, row: Mapping[str, Any]) -> None:
+    def assume_in_returned_columns(
+        self, work: Work, record: Record, link: Link, snapshot: Snapshot, row: Mapping[str, Any]
+    ) -> None:
         """Keep the default of a lost column that a person has added again from replacing the record's value.
 
-        Call it before the row is compared.  `stages/inbound/renewals.py` has emptied the known value.
+        Call it before the `snapshot` of an event's `row` is compared.  `stages/inbound/renewals.py` has emptied the
+        known value.
         """
         flow = self._flow
         model = model_in(work.cached, flow.system, flow.resource) if self._route.two_way and link.exists else None
@@ -72,8 +78,8 @@ class Defaults:
         for name in sql.fields_from(flow, model.replaced_columns + (model.returned_columns if is_by_hand else [])):
             is_lost = link.known.get(name) is None and record.merged.values.get(name) is not None
             is_replaceable = self._route.rules.policies.get(name, "lww") == "lww"
-            if is_lost and is_replaceable and is_filled_in(work, flow, name, row.get(name)):
-                assumptions.assume(link, name, row.get(name))
+            if is_lost and is_replaceable and is_filled_in(work, flow, name, row):
+                assumptions.assume(link, name, snapshot.get(name))
 
     def filled_before_echo(self, record: Record, link: Link, echo: Mapping[str, Any]) -> set[str]:
         """Return the new fields of a known row that an echo shows first, and for which the record has no value.
@@ -106,7 +112,7 @@ class Defaults:
             column = _column_at(work, self._flow, name, creation.time)
             if column is None:
                 continue
-            value = arrival.event.data.get(column.name)
+            value = value_in_table(work.state, self._flow, column, arrival.event.data)
             if _column_at(work, creator, name, creation.time) is None:
                 if is_copy and is_constant_default(column, value):
                     _mark_before_migration(work, record, link, name, column, creator)
@@ -131,30 +137,30 @@ class Defaults:
                 continue
             # A framework may drop the default after it has used it.
             is_filled = edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at)
-            value = arrival.event.data.get(column.name)
+            value = value_in_table(work.state, self._flow, column, arrival.event.data)
             may_be_default = _may_be_default(column, value, link.created_at, arrival.origin.received)
             lacked_triggers = may_be_unlogged and column.dialect == "sqlite"  # while it altered the table
             if may_be_unlogged and may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
-            elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, value):
+            elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, edit.value):
                 after = record.merged.time_of(name)
                 corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
             elif lacked_triggers and edit.time <= INITIAL and self._differs_from_fills(work, name, value):
                 corrections.date_edit(link, name, just_after(record.merged.deleted_at))
-            elif is_filled or is_constant_default(column, value):
+            elif is_filled or _is_fill(column, value):
                 mark_as_first_value(record, link, name)
 
     def _replaces_default(self, work: Work, record: Record, field: str, value: Any) -> bool:
         """Return whether the record has only the default of a migration or its insert, and the value is another."""
         merged = record.merged
         winner = merged.winners.get(field)
-        flow = self._readers.get(winner.system) if winner else None
-        if flow is None or merged.time_of(field) > max(INITIAL, merged.time_of(EXISTS)):
+        route = self._routes.get(winner.system) if winner else None
+        if route is None or merged.time_of(field) > max(INITIAL, merged.time_of(EXISTS)):
             return False
-        column, _ = _added_column(work, flow, field)
-        if column is None or is_constant_default(column, value):  # a rebuild can fill it in without declaring it
-            return False
-        return is_constant_default(column, merged.values.get(field))
+        column, _ = _added_column(work, route.flow, field)
+        if column is None or is_default(work.state, route, column, field, {**merged.values, field: value}):
+            return False  # a rebuild can fill it in without declaring it
+        return is_default(work.state, route, column, field, merged.values)
 
     def _differs_from_fills(self, work: Work, field: str, value: Any) -> bool:
         """Return whether rebuilds have filled a new column with other values, so that somebody has entered this one."""
@@ -187,10 +193,17 @@ class Defaults:
         return is_undated and self._writer is not None and self._writer.mapper.sends(name)
 
 
-def is_filled_in(work: Work, flow: Flow, field: str, value: Any) -> bool:
-    """Return whether a value is the constant default of a column that a migration has added."""
+def is_filled_in(work: Work, flow: Flow, field: str, row: Mapping[str, Any]) -> bool:
+    """Return whether an event's row has in a field's column only what it has got when a migration added that."""
     column, added_at = _added_column(work, flow, field)
-    return column is not None and added_at > NEVER and is_constant_default(column, value)
+    if column is None or added_at == NEVER or column.name not in row:
+        return False
+    return _is_fill(column, value_in_table(work.state, flow, column, row))
+
+
+def _is_fill(column: Column, value: Any) -> bool:
+    """A column without a default gets NULL, of which a transform may make a value."""
+    return is_constant_default(column, value) or (value is None and not column.has_default)
 
 
 def _is_copy(link: Link) -> bool:

@@ -82,7 +82,8 @@ class Openings:
             opening = counters_before(self._route, arrival.event).get(name, snapshot[name])
             has_total, has_returned = record.merged.values.get(name) is not None, name in link.edits
             if has_total and name in self._shared and opening is not None:
-                is_explained = name in link.written or is_filled_in(work, self._flow, name, opening)
+                row = {**arrival.event.data, **(arrival.event.old or {})}
+                is_explained = name in link.written or is_filled_in(work, self._flow, name, row)
             else:
                 is_explained = has_returned
             if is_explained:

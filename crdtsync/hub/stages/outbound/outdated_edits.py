@@ -25,9 +25,10 @@ from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.column_notes import LISTED, ColumnNote, editing_copies, followed_by, load_notes
+from crdtsync.hub.rules.migrations.defaults import is_default
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
-from crdtsync.hub.rules.migrations.values import is_constant_default, nearest, survives
+from crdtsync.hub.rules.migrations.values import nearest, survives
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.defaults import mark_as_first_value
 from crdtsync.hub.stages.outbound.migrated_values import MigratedValues, may_be_part_of
@@ -133,8 +134,8 @@ class OutdatedEdits:
             model = model_in(reading.cached, self._flow.system, self._flow.resource)
             note.column = column = (model and model.table.column(self._flow.column_for(note.field))) or note.column
             fill = values.fill(note, may_be_derived=may_be_derived)
-            is_left_to_database = column.generated or is_constant_default(column, fill)
-            if fill is not None and not is_left_to_database:
+            is_declared = is_default(self._store, self._route, column, note.field, {note.field: fill})
+            if fill is not None and not (column.generated or is_declared):
                 note.fill = fill
                 if note.field not in self._route.mapper.fields.personal:
                     note.save(self._store, self._flow.system)
@@ -168,7 +169,7 @@ class OutdatedEdits:
             return False
         is_undelivered = _has_won(record, found) and not model.has(note.field, record.merged.values.get(note.field))
         if note.topic == "dropped":
-            return is_undelivered and not _is_left_out(found, link)
+            return is_undelivered and not _is_left_out(self._store, found, link)
         rival = model.edits.get(note.field)
         if rival is None or not may_be_part_of(note, rival.time):
             return is_undelivered
@@ -250,11 +251,12 @@ class OutdatedEdits:
         return link
 
 
-def _is_left_out(found: _Outdated, link: Link) -> bool:
+def _is_left_out(store: state.State, found: _Outdated, link: Link) -> bool:
     """Return whether the value is only what an insert gets that does not name the column, even in place of a row."""
     edit, existence = found.edit, link.edits.get(EXISTS)
     is_first = edit.old is None or (is_reinsertion(existence) and edit.time <= time_of(existence))
-    return is_first and (edit.value is None or is_constant_default(found.note.column, edit.value))
+    note, values = found.note, {found.note.field: edit.value}
+    return is_first and (edit.value is None or is_default(store, found.copy.route, note.column, note.field, values))
 
 
 def _has_won(record: Record, found: _Outdated) -> bool:
