@@ -136,3 +136,18 @@ def test_the_default_of_a_new_column_replaces_no_value_of_the_other_database(sit
     site.stop()
     site.running = hub(systems + PEERS.replace("map = {", f"{TRANSLATIONS.get(translation, '')}\nmap = {{"))
     both_keep(site, [(1, "a", 7), (2, "b", 1), (3, "c", 7)])
+
+
+def test_a_counter_in_cents_counts_a_sale_from_before_its_first_copy(site, hub):
+    source, target = site.prepare(SQLITE, TWO_WAY, f"CREATE TABLE item ({KEYED})", both_migrate=True)
+    for each in source, target:
+        each.run("INSERT INTO item VALUES (1, 'a', 700)")
+    flows = PEERS.replace("map = {", f"{TRANSLATIONS['cents']}\nmap = {{")
+    flows = flows.replace("[entities.item]", '[entities.item]\nfields.volume = { merge = "sum", type = "decimal" }')
+    site.running = hub(site.file.read_text().partition("\n[[flows]]")[0] + flows)
+    clock.virtual.may_step = lambda task: not task.name.startswith("scan/branch")
+    clock.sleep(5)
+    target.run("UPDATE item SET size = size - 100")
+    clock.sleep(5)
+    clock.virtual.may_step = lambda task: True
+    both_keep(site, [(1, "a", 600)])

@@ -143,8 +143,7 @@ class AdaptedTable:
         for column, meanings in self._meanings.items():
             if data.get(column) is not None:
                 data[column] = meanings.get(_code_text(data[column]), data[column])
-        for column in (name for name in self._adapt.cents if type(data.get(name)) in (int, float, Decimal)):
-            data[column] = Decimal(_text(data[column])).scaleb(-2)
+        data = self._without_cents(data)
         data |= {name: None for name in self._blank_for_null if data.get(name) == ""}
         former = (previous or {}).get(self._key)
         if former == "" or counts[_text(former)] or not self._is_wanted(previous or {}):
@@ -159,7 +158,12 @@ class AdaptedTable:
         # A log may not say which of a key's rows has left.  So the letter is about the key, and ends once it has one.
         if self._may_share_keys and event.ref is None and (error or count <= 1):
             event = replace(event, ref=digest(_text(former if counts[_text(former)] == 1 and not error else key)))
-        return replace(event, data=data, previous=previous, error=error)
+        old = event.old and self._without_cents(event.old)
+        return replace(event, data=data, previous=previous, old=old, error=error)
+
+    def _without_cents(self, row: Row) -> Row:
+        amounts = (name for name in self._adapt.cents if type(row.get(name)) in (int, float, Decimal))
+        return row | {name: Decimal(_text(row[name])).scaleb(-2) for name in amounts}
 
     def _is_wanted(self, row: Row) -> bool:
         """A deletion may have only the primary key."""
@@ -253,6 +257,7 @@ class AdaptedTable:
             data=data,
             changed={name: data[name] for name in write.changed if name in data},
             expected=write.expected and self._own_values(write.expected, found) | self._coded_nulls(write, key),
+            increments=write.increments and self._own_values(write.increments, {}),
             previous=write.previous and self._own_key(write.previous, found),
         )
 
