@@ -19,7 +19,8 @@ row itself.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
@@ -32,7 +33,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import Time, Version
+from crdtsync.hub.store.links.edit import Time, Version, fields_of
 from crdtsync.hub.store.logs import cursors, dead_letters
 from crdtsync.hub.store.logs.copies import Copy, PlaceCopy
 from crdtsync.hub.store.logs.site_renames import KeyEdit
@@ -75,6 +76,8 @@ class Place(Struct, array_like=True, frozen=True):
     # About the record again, like `renamed_at`.
     renamed_by: str = ""
     is_undated: bool = False
+    # About the system's row again, while it is `doomed`.
+    doomed_values: str = ""  # their `digest_of`, if a link had them
 
     @property
     def key_edit(self) -> KeyEdit | None:
@@ -98,6 +101,10 @@ _decode = codec.decoder(Place)
 
 def read_place(row: bytes | None) -> Place:
     return ORDINARY if row is None else _decode(row)
+
+
+def digest_of(row: Mapping[str, Any]) -> str:
+    return state.digest(sorted(fields_of(row).items()))
 
 
 def _packed(place: Place) -> bytes | None:
@@ -172,6 +179,18 @@ class Places:
                 due += [*place.records, place.location]
         return list(found)
 
+    def unmoved(self, awaits_row: Callable[[str], bool], is_changed: Callable[[str], object]) -> set[str]:
+        """Return the records whose rows have not arrived under their new keys.
+
+        A chain has not begun while the key at its head `awaits_row`.  In a cycle, a row has not arrived while the
+        record in its way has an unchanged row.
+        """
+        moving = {key: place for key in self.all_keys() if (place := self.get(key)).location}
+        heads = [key for key, place in moving.items() if not place.records]
+        waiting = [key for key in heads if not is_parking_key(key) and awaits_row(key)]
+        cycles = moving.keys() - self.chains_of(heads)
+        return {*self.chains_of(waiting), *(key for key in cycles if not any(map(is_changed, moving[key].records)))}
+
     @property
     def last_change(self) -> Version:
         """The version in the system's log in which a row last left its key, or None."""
@@ -188,6 +207,8 @@ class Places:
             place = replace(place, records=(), claimed=False)
         if place.carried and not place.is_taken:
             place = replace(place, carried=False)
+        if place.doomed_values and not place.doomed:
+            place = replace(place, doomed_values="")
         if place.vacated_by and not place.records:
             place = replace(place, vacated_by="")
         if place == self.get(key):
@@ -264,12 +285,13 @@ class Places:
             self.put(location, replace(self.without_refusal(location), records=others, claimed=False))
             self._set_location(key, "")
 
-    def doom(self, key: str) -> None:
+    def doom(self, key: str, row: Mapping[str, Any] | None = None) -> None:
         """Have the row of a deleted record removed, since another record needs its key or a unique value."""
         if (location := self.system_key(key)) is not None:
             others = tuple(each for each in self.get(location).records if each != key)
             self._set_location(key, "")
-            self.put(location, replace(self.without_refusal(location), records=others, doomed=not others))
+            place = replace(self.without_refusal(location), doomed_values=digest_of(row) if row else "")
+            self.put(location, replace(place, records=others, doomed=not others))
 
     def start_move(self, location: str, to: str, *, carried: bool = False) -> None:
         self.put(location, replace(self.get(location), move=Move(to)))

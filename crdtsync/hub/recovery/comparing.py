@@ -49,14 +49,16 @@ class Comparing(Pass):
             yield from self._rest(asked_system=True)
         missing = yield from self._missing()
         places = Places(Work(pipeline.state), self._side.route)
+        unmoved = places.unmoved(self._awaits_row, self._changed_fields)
         # These were sought only under their old keys, and the hub may have moved their rows and forgotten that.
         unfound = {key for key in missing if places.get(key).location}
+        unfound -= {key for key in unfound & unmoved if not any(map(self._changed_fields, places.get(key).records))}
         for events in comparison.deletions({key: each for key, each in missing.items() if key not in unfound}):
             self.repairs.take(events)
             yield from self._rest(asked_system=True)
         yield from self._timing.catch_up(self._clock.time())
         unique = set() if self._gap.has_gone_back else self._side.unique_fields(self._job.connector)
-        if self._drop_moves(lambda key, _: key in unfound or self._may_be_other_row(key, unique)) or unfound:
+        if self._drop_moves(lambda key, _: key in unfound or self._may_be_other_row(key, unique, unmoved)) or unfound:
             raise Abandoned  # the next pass lists those rows under their own keys
         kept = [each.key for each in comparison.expected(sorted(comparison.confirmed)) if each.link.exists]
         if kept and self._lacks_row(*kept):
@@ -100,21 +102,27 @@ class Comparing(Pass):
     def _finish_moves(self) -> None:
         """A row that was to follow its record to a new key, and has left the old one, is looked for under the new."""
         LinkNotes(self._job.pipeline, self._side).finish_moves(self._clock.time(), self._lacks_row)
-        self._drop_moves(lambda key, old_key: self._lacks_row(old_key))
+        places = Places(Work(self._job.pipeline.state), self._side.route)
+        unmoved = places.unmoved(self._awaits_row, self._changed_fields)
+        self._drop_moves(lambda key, old_key: key not in unmoved and self._lacks_row(old_key))
 
-    def _may_be_other_row(self, key: str, unique: set[str]) -> bool:
+    def _may_be_other_row(self, key: str, unique: set[str], unmoved: set[str]) -> bool:
         """A changed row under the old key may be another record's after a forgotten swap, and must not be moved.
 
         Moves are stored before they are sent, so only a hub that has lost a part of its state can have forgotten one.
         An unchanged text in a `unique` field proves that the row is the record's own, unless a restore has freed it.
+        So does its being `unmoved`, unless the record is deleted, since a removal leaves no row under the new key.
         """
         is_successor = self._job.source.gaps.taken_over_at or not self._job.pipeline.layouts.standing.alone
-        if not (self._gap.state_time or is_successor):
+        if not (self._gap.lacks_base and (self._gap.state_time or is_successor)):
             return False
-        work, route = Work(self._job.pipeline.state), self._side.route
-        link = work.link(work.record(self._flow.entity, key), route.link_prefix)
-        changed = link.found.base.keys() if link.found and self._gap.lacks_base else set()
-        return bool(changed) and not any(isinstance(link.known.get(name), str) for name in unique - changed)
+        ((merged, link),), changed = self._side.states(self._job.pipeline.state, [key]), self._changed_fields(key)
+        has_own_text = any(isinstance(link.known.get(name), str) for name in unique - changed)
+        return bool(changed) and not (has_own_text or (merged.exists and key in unmoved))
+
+    def _changed_fields(self, key: str) -> set[str]:
+        ((_, link),) = self._side.states(self._job.pipeline.state, [key])
+        return set(link.found.base if link.found else ())
 
     def _drop_moves(self, is_doubtful: Callable[[str, str], bool]) -> bool:
         """Expect some records under their own keys instead of their old ones.  Return whether there were any."""

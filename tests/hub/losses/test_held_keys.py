@@ -174,39 +174,131 @@ def test_a_row_that_has_shared_a_key_for_a_moment_gets_a_record_of_its_own(site,
     assert site.conflicts() == site.letters() == failures == []
 
 
-def take_over_before_two_moves(site, unlogged, constraint=""):
-    """The lamp is to follow the desk.  Return the two databases, of which the branch has lost a statement's log."""
-    schema = f"CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT {constraint}, price INTEGER, note TEXT)"
+CHAIN, SWAP = (move(2, 3), move(1, 2)), (move(1, 9), move(2, 1), move(9, 2))
+FLOWS = "".join(flow(*each, 'map = { name = "name", price = "price" }') for each in [("erp", "in"), ("branch", "both")])
+
+
+def start_with_notes(site, nodes, constraint, second):
+    schema = f"""
+    CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT {constraint}, price INTEGER, note TEXT);
+    CREATE TABLE parts (name TEXT, item TEXT REFERENCES items ON DELETE CASCADE ON UPDATE CASCADE);
+    """
     erp, branch = site.database("erp", schema), site.database("branch", schema)
-    execute(erp, "INSERT INTO items (id, name, price) VALUES ('1', 'Lamp', 10), ('2', 'Desk', 10)")
-    columns = 'map = { name = "name", price = "price" }'
-    site.start(flow("erp", "in", columns) + flow("branch", "both", columns), nodes="ab")
-    execute(branch, "UPDATE items SET note = name")
-    site.time.may_step = lambda task: not task.name.startswith("out/")
-    execute(erp, move(2, 3))
-    execute(erp, move(1, 2))
+    execute(erp, f"INSERT INTO items (id, name, price) VALUES ('1', 'Lamp', 10), ('2', '{second}', 10)")
+    site.start(FLOWS, nodes=nodes)
+    execute(branch, "UPDATE items SET note = iif(id = '1', 'Lamp', 'Desk')")
+    execute(branch, "INSERT INTO parts SELECT note, id FROM items")
     site.wait(1)
+    return erp, branch
+
+
+def lose_state(site, unlogged, moves=CHAIN, constraint="", *, kind="takeover", is_delivered=False, second="Desk"):
+    """Return the two databases.  The hub knows the ERP's `moves`, and the branch has lost the log of `unlogged`."""
+    erp, branch = start_with_notes(site, "ab" if kind == "takeover" else "a", constraint, second)
+    site.time.may_step = lambda task: not task.name.startswith("out/")
+    for statement in moves:
+        execute(erp, statement)
+    site.wait(1)
+    if kind == "restore":
+        backup = site.cluster.backup("a")
+        site.time.may_step = lambda task: is_delivered or not task.name.startswith("out/")
+        for amount in 1, -1:  # the ERP's log shows the hub a restore once it has read these
+            execute(erp, f"UPDATE items SET price = price + {amount}")
+            site.wait(10)
     site.kill("a")
-    execute(branch, unlogged)
+    for statement in unlogged:
+        execute(branch, statement)
     branch.lose_log()
     site.time.may_step = lambda task: True
+    if kind == "restore":
+        site.cluster.restore("a", backup)
+        site.start(FLOWS)
     return erp, branch
+
+
+def ends_with(site, branch, items):
+    """Each row that has a note has kept its part."""
+    site.until(lambda: rows(branch) == items)
+    site.wait(10)
+    assert rows(branch) == items
+    assert rows(branch, "parts") == sorted((note, key) for key, *_, note in items if note)
+    assert site.conflicts() == site.letters() == []
 
 
 @pytest.mark.parametrize("key", "12")
 @pytest.mark.parametrize("statement", ["UPDATE items SET price = 20", "DELETE FROM items"])
 def test_a_dropped_move_leaves_each_key_with_one_record(site, statement, key):
     """A record is expected under its new key again, so the moves before and behind its own have to go too."""
-    erp, branch = take_over_before_two_moves(site, f"{statement} WHERE id = '{key}'")
+    taken = "INSERT INTO items (id, name) VALUES ('3', 'Rug')"  # so the moves may have been made
+    erp, branch = lose_state(site, [taken, f"{statement} WHERE id = '{key}'"])
     site.answer("hub")
     site.until(lambda: [row[:3] for row in rows(branch)] == [row[:3] for row in rows(erp)])
     assert site.conflicts() == site.letters() == []
 
 
-@pytest.mark.parametrize("key", "12")
-def test_an_edited_row_that_has_kept_its_unique_text_is_moved_with_its_own_columns(site, key):
-    _, branch = take_over_before_two_moves(site, f"UPDATE items SET price = 20 WHERE id = '{key}'", "UNIQUE")
-    assert site.question()["held"] == {"items": 1}
+@pytest.mark.parametrize("kind", first_few(["takeover", "restore"]))
+@pytest.mark.parametrize("side", first_few(["branch", "hub", "erp", "merge"]))
+@pytest.mark.parametrize("keys", ["1", "2", "12"])
+def test_edited_rows_are_moved_if_the_free_key_shows_that_no_move_was_made(site, keys, side, kind):
+    _, branch = lose_state(site, [f"UPDATE items SET price = 20 WHERE instr('{keys}', id)"], kind=kind)
+    assert site.question()["held"] == {"items": len(keys)}
+    site.answer(side)
+    lamp, desk = (20 if key in keys and side in ("branch", "merge") else 10 for key in "12")
+    ends_with(site, branch, [("2", "Lamp", lamp, "Lamp"), ("3", "Desk", desk, "Desk")])
+
+
+def test_an_edited_row_is_swapped_with_one_that_is_unchanged(site):
+    _, branch = lose_state(site, ["UPDATE items SET price = 20 WHERE id = '1'"], SWAP)
+    site.answer("branch")
+    ends_with(site, branch, [("1", "Desk", 10, "Desk"), ("2", "Lamp", 20, "Lamp")])
+
+
+def test_an_edited_row_replaces_the_unchanged_row_of_a_deleted_record(site):
+    _, branch = lose_state(site, ["UPDATE items SET price = 20 WHERE id = '1'"], (DELETE_DESK, move(1, 2)))
+    site.answer("merge")
+    ends_with(site, branch, [("2", "Lamp", 20, "Lamp")])
+
+
+def test_edited_rows_that_have_kept_their_unique_texts_are_swapped(site):
+    _, branch = lose_state(site, ["UPDATE items SET price = 20"], SWAP, "UNIQUE")
     site.answer("hub")
-    site.until(lambda: rows(branch) == [("2", "Lamp", 10, "Lamp"), ("3", "Desk", 10, "Desk")])
-    assert site.conflicts() == site.letters() == []
+    ends_with(site, branch, [("1", "Desk", 10, "Desk"), ("2", "Lamp", 10, "Lamp")])
+
+
+@pytest.mark.parametrize("side", ["branch", "hub"])
+@pytest.mark.parametrize("key", "12")
+def test_a_deleted_row_takes_no_other_move_along(site, key, side):
+    _, branch = lose_state(site, [f"DELETE FROM items WHERE id = '{key}'"])
+    site.answer(side)
+    lamp, desk = ("2", "Lamp", 10, "Lamp"), ("3", "Desk", 10, "Desk")
+    deleted, kept = (lamp, desk) if key == "1" else (desk, lamp)
+    ends_with(site, branch, sorted([kept, (*deleted[:3], None)]) if side == "hub" else [kept])
+
+
+SHELF = "INSERT INTO items (id, name, price) VALUES ('1', 'Shelf', 10)"
+
+
+@pytest.mark.parametrize(
+    ("moves", "items"),
+    [
+        (SWAP, [("1", "Desk", 10, "Desk"), ("2", "Lamp", 10, "Lamp")]),
+        ((*CHAIN, SHELF), [("1", "Shelf", 10, None), ("2", "Lamp", 10, "Lamp"), ("3", "Desk", 10, "Desk")]),
+        ((DELETE_DESK, move(1, 2), SHELF), [("1", "Shelf", 10, None), ("2", "Lamp", 10, "Lamp")]),
+    ],
+)
+def test_moves_that_a_restored_hub_has_forgotten_are_not_made_again(site, moves, items):
+    _, branch = lose_state(site, ["UPDATE items SET price = 20"], moves, kind="restore", is_delivered=True)
+    site.answer("hub")
+    ends_with(site, branch, items)
+
+
+def test_a_row_that_has_replaced_an_equal_one_is_not_removed_in_its_place(site):
+    _, branch = lose_state(site, [], (DELETE_DESK, move(1, 2), SHELF), kind="restore", is_delivered=True, second="Lamp")
+    site.wait(20)
+    assert rows(branch) == [("1", "Shelf", 10, None), ("2", "Lamp", 10, "Lamp")]
+
+
+def test_a_forgotten_move_is_not_made_again_although_the_free_key_is_empty_again(site):
+    _, branch = lose_state(site, ["DELETE FROM items WHERE id = '3'"], kind="restore", is_delivered=True)
+    site.answer("hub")
+    ends_with(site, branch, [("2", "Lamp", 10, "Lamp"), ("3", "Desk", 10, None)])

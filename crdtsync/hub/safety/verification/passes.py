@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 
-from crdtsync.hub.connector import Connector, Write
+from crdtsync.hub.connector import Connector, WholeRow, Write
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch
 from crdtsync.hub.operations.listing import Known, Listed
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.records.places import Places, digest_of
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.unmerged import is_merged
 from crdtsync.hub.records.work import Work
@@ -95,10 +98,27 @@ class Pass:
 
     def _lacks_row(self, *keys: str) -> bool:
         """Whether any of them has none.  The `keys` are those of the rows, and not of their records."""
+        return None in self._rows_under(*keys)
+
+    def _awaits_row(self, key: str) -> bool:
+        """Return whether a record's new key has no row, or still has the deleted one that it is to replace."""
+        store = self._job.pipeline.state
+        with suppress(Invalid):  # such a key or row proves nothing
+            for row in self._rows_under(key):
+                if row is None:
+                    return True
+                ((_, link),) = self._side.states(store, [key])
+                own = link.known | (link.found.base if link.found else {})
+                found = digest_of(self._side.route.mapper.read(row.data) or own)  # a dropped row proves nothing
+                return digest_of(own) != found == Places(Work(store), self._side.route).get(key).doomed_values
+        return False
+
+    def _rows_under(self, *keys: str) -> list[WholeRow | None]:
+        """Return an empty list if the connector cannot look rows up.  Raises Invalid."""
         connector, route = self._job.connector, self._side.route
         spellings = Spellings(Work(self._job.pipeline.state), route)
         writes = [Write(key, route.mapper.key_data(spellings.of(key)), {}, {}) for key in keys]
-        return connector.can("look_up") and None in connector.look_up(self._flow, writes)
+        return connector.look_up(self._flow, writes) if connector.can("look_up") else []
 
     def _obstacle(self, mismatch: Mismatch) -> str:
         """Why a difference cannot be repaired, or ""."""

@@ -8,7 +8,7 @@ A branch moves its own link later; see `store/logs/site_renames.py`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -156,11 +156,13 @@ class Renamer:
         if Places(work, route).get(parked.key).location:
             self._make_room(work, route, parked, has_row=True)
 
-    def _make_room(self, work: Work, route: Route, deleted: Record, has_row: bool) -> bool:
+    def _make_room(
+        self, work: Work, route: Route, deleted: Record, has_row: bool, row: Mapping[str, Any] | None = None
+    ) -> bool:
         """Returns whether the row of the deleted record that had the key is to be removed."""
         places = Places(work, route)
         if has_row and route.moves_rows and route.flow.deletes:
-            places.doom(deleted.key)
+            places.doom(deleted.key, row)
             return True
         if places.get(deleted.key).location:
             places.release(deleted.key)
@@ -187,7 +189,7 @@ class Renamer:
         has_other_row = other.may_exist or self._may_have_unlinked_row(work, route, target)
         if link == NO_LINK and other == NO_LINK and not (has_row or has_other_row):
             return
-        if route is not None and self._make_room(work, route, target, has_other_row):
+        if route is not None and self._make_room(work, route, target, has_other_row, other.known):
             other = Link()
             work.moved_links.append((prefix, target.key, PARKING))  # no record takes the result of a write to it
         if route is None or is_source or (has_row and (route.moves_rows or not route.two_way)):
