@@ -124,18 +124,32 @@ def test_a_database_that_deletes_its_own_row_takes_no_equal_row_from_the_other(s
     sites.agree(1, 2, 2, 3)
 
 
-@pytest.mark.parametrize("updater", [FIRST, SECOND], ids=["it is read first", "it is read last"])
-def test_an_updated_row_is_not_doubled_if_the_other_database_saves_the_old_row_again(sites, updater):
-    sites.running.stop()
-    sites.databases[updater].run(update(1, 5))
+@pytest.mark.parametrize("read_last", [FIRST, SECOND])
+@pytest.mark.parametrize("delivers", [False, True])
+def test_an_updated_row_is_not_doubled_if_the_other_database_saves_the_old_row_again(sites, read_last, delivers):
+    held = (f"stream/{sites.name(read_last)}", *([] if delivers else ["out/"]))
+    clock.virtual.may_step = lambda task: not task.name.startswith(held)
+    sites.databases[FIRST].run(update(1, 5))
     clock.sleep(0.05)
-    sites.databases[1 - updater].run(delete(1), insert(1))
-    sites.apart([], [])
-    if updater == FIRST:  # the update is delivered before the other log is read, as if it had come later
-        sites.agree(2, 2, 5)
-    else:
+    sites.databases[SECOND].run(delete(1), insert(1))
+    clock.sleep(2)
+    clock.virtual.may_step = lambda task: delivers or not task.name.startswith("out/")
+    clock.sleep(2)
+    clock.virtual.may_step = lambda task: True
+    if delivers and read_last == SECOND:
         sites.answer(*questions(sites.running), FIRST)
-        sites.agree(1, 2, 2)
+    sites.agree(2, 2, 5)  # as if the update had come later
+
+
+def test_a_person_decides_if_the_old_row_was_deleted_and_entered_again_before_its_update_is_read(sites):
+    held = f"stream/{sites.name(FIRST)}", f"out/{sites.name(FIRST)}"
+    clock.virtual.may_step = lambda task: not task.name.startswith(held)
+    for database, statement in (FIRST, update(1, 5)), (SECOND, delete(1)), (SECOND, insert(1)):
+        sites.databases[database].run(statement)
+        clock.sleep(1)
+    clock.virtual.may_step = lambda task: True
+    sites.answer(*questions(sites.running), SECOND)
+    sites.agree(1, 2, 2)
 
 
 def test_a_page_does_not_end_within_an_update(sites, monkeypatch):
