@@ -18,7 +18,7 @@ from crdtsync.hub.recovery.earlier_values import EarlierValues
 from crdtsync.hub.recovery.held_rows import ANSWERING, FOUND, KIND, QUESTION, ROWS, UNDECIDED
 from crdtsync.hub.recovery.lost_time import OUTDATED
 from crdtsync.hub.recovery.observer import is_observed
-from crdtsync.hub.recovery.open_gaps import COMPARED, OpenGap, compared_gap, note_gap, open_gap
+from crdtsync.hub.recovery.open_gaps import COMPARED, OpenGap, compared_gap, is_compared, note_gap, open_gap
 from crdtsync.hub.recovery.references import schema_of
 from crdtsync.hub.recovery.relatives import Relatives
 from crdtsync.hub.recovery.restored_hub import is_before_recovery
@@ -132,9 +132,14 @@ class HeldQuestion:
                 note_gap(self._store, flow.name, "lost", "Some of its rows were held when it was last compared.")
 
     def _is_being_compared(self, flow: Flow) -> bool:
-        pipeline = self._pipeline
-        is_unread = self._rows.get(OUTDATED + flow.name) is not None
-        return is_unread or (flow.inbound and is_observed(pipeline.routes[flow.name], open_gap(self._store, flow.name)))
+        """Return whether a pass may add held rows.  Without a key, even a side that has its base adds them."""
+        if self._rows.get(OUTDATED + flow.name) is not None:
+            return True
+        if not flow.inbound or (gap := open_gap(self._store, flow.name)) is None:
+            return False
+        route = self._pipeline.routes[flow.name]
+        is_unread = gap.lost_at > 0 and not is_compared(self._store, flow.name, route.fingerprint, gap)
+        return is_observed(route, gap) or (flow.is_keyless and route.two_way and is_unread)
 
     def _is_compared(self, entity: str) -> bool:
         return not any(map(self._is_being_compared, self._pipeline.config.flows_about(entity)))

@@ -98,3 +98,29 @@ def test_no_question_is_asked_if_no_row_is_missing_or_all_databases_agree(start,
     copy.run(in_copy)
     trial.start_hub()
     all_end_with(trial, NOTES, notes(outcome))
+
+
+@pytest.mark.parametrize(
+    ("in_copy", "held", "outcome"),
+    [
+        ("INSERT INTO note VALUES ('theirs')", 3, "mine theirs twin twin"),
+        (UPDATE.format("theirs", "twin"), 4, "mine theirs theirs"),
+    ],
+    ids=["only added", "updated"],
+)
+def test_the_question_waits_until_each_database_that_has_lost_its_log_is_compared(start, in_copy, held, outcome):
+    """An answer covers the whole table, so it would delete the rows that a later comparison finds."""
+    trial = start(*NOTE)
+    source, copy = trial.sites
+    run_in_lost_log(trial, source, UPDATE.format("mine", "old"))
+    copy.run(in_copy)
+    lose_log(trial, copy)
+    clock.stall("verify/copy")
+    trial.start_hub()
+    clock.sleep(10)
+    assert not trial.hub.conflicts()
+    clock.stall()
+    clock.sleep(10)
+    assert [each["held"] for each in trial.hub.conflicts()] == [{"note": held}]
+    answer(trial, "merge")
+    all_end_with(trial, NOTES, notes(outcome))
