@@ -124,3 +124,16 @@ def test_the_question_waits_until_each_database_that_has_lost_its_log_is_compare
     assert [each["held"] for each in trial.hub.conflicts()] == [{"note": held}]
     answer(trial, "merge")
     all_end_with(trial, NOTES, notes(outcome))
+
+
+def test_a_row_can_be_deleted_after_its_echo_was_lost(start):
+    trial = start(*NOTE)
+    source, copy = trial.sites
+    clock.stall("stream/copy")
+    source.run("INSERT INTO note VALUES ('new')")
+    assert rows_of(trial, NOTES) == [notes("new old twin twin")] * 2
+    run_in_lost_log(trial, copy)
+    clock.stall()
+    copy.run("DELETE FROM note WHERE words = 'new'")
+    trial.start_hub()
+    all_end_with(trial, NOTES, notes("old twin twin"))

@@ -57,4 +57,6 @@ def note_absence(link: Link, time: Time) -> None:
 def take_hidden_creation(link: Link) -> None:
     """Take it that the hub's insert has arrived, because the row's deletion has.  No echo is awaited any more."""
     pending_writes.take_echo(link, EXISTS, True)
+    for name, value in link.pending.items():  # or the deletion would seem to be concurrent with their edits
+        pending_writes.note_echo(link, name, value)
     link.pending = {}
