@@ -47,6 +47,7 @@ class Survey(Struct, array_like=True, frozen=True):
     cause: Cause = "first copy"  # of the writes to those rows
     fingerprint: str = ""  # of the flow that has last delivered all its records
     time: float = 0  # when it was done
+    has_unlisted_rows: bool = False  # of the hub's, which a restricted flow has to list before it writes
 
 
 UNSURVEYED = "?"  # in place of that fingerprint, during a first copy into a target that could not be listed

@@ -212,7 +212,7 @@ class _Noting:
                 self._changes[UNREAD, holder.system].append(writer.entity)
             claims = Claims(self._store, writer)
             if (survey := claims.survey()) is not None and survey.is_done:  # it may have rows that the hub has not seen
-                claims.store_survey(Survey(True, survey.cause, UNSURVEYED, survey.time))
+                claims.store_survey(Survey(True, survey.cause, UNSURVEYED, survey.time, bool(writer.restriction)))
 
     def _note_ids(self, holder: Holder, flows: list[Flow]) -> None:
         if flows:

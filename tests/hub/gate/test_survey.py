@@ -21,7 +21,8 @@ class Target:
             Claims(stages.store, self.route.flow),
             connect(stages.config, "shop", stages.store),
         )
-        self.surveyor = survey.Surveyor(stages.store, self.route, can_list=True)
+        self.own = []
+        self.surveyor = survey.Surveyor(stages.store, self.route, self.own.extend, can_list=True)
         for key in KEYS:
             self.shop.add_row(key)
 
@@ -40,6 +41,15 @@ def test_a_survey_in_steps_notes_all_rows_and_forgets_those_of_an_earlier_table(
     assert [target.advance() for _ in range(4)] == [False, False, False, True]
     assert (target.claimed(), target.shop.calls_of("scan")) == (KEYS, [0, 10, 20])
     assert target.claims.survey().time >= began
+
+
+def test_the_rows_of_a_former_two_way_table_are_listed_once_as_the_hubs(stages, scripts):
+    target = Target(stages, scripts)
+    target.claims.store_survey(Survey(is_done=True, fingerprint=UNSURVEYED, has_unlisted_rows=True))
+    target.claims.spare(["spared"])
+    assert not target.surveyor.is_done
+    assert [target.advance(), target.advance()] == [True, True]
+    assert (target.own, target.claimed(), target.claims.survey().fingerprint) == (KEYS, ["spared"], UNSURVEYED)
 
 
 def test_a_survey_is_not_repeated_since_it_would_take_the_hubs_rows_for_foreign(stages, scripts):

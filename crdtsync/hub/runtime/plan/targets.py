@@ -273,7 +273,7 @@ class OneWayWrites(Writes):
         is_due, exists = self._is_due(record), record.exists or isinstance(record, Withheld)
         if claim is not None and claim.status == "held":
             self._delete(claim.cause, key)
-        elif record.exists and not (is_due and self._planner.may_have(key)):
+        elif record.exists and not (is_due and (self._survey.has_unlisted_rows or self._planner.may_have(key))):
             self._left_alone += 1
         elif group == "event" and ((exists and self._is_new) or record.correlation == CHANGED_QUERY):
             self._delete("changed file", key)

@@ -1,4 +1,8 @@
-"""Notes the rows that a target has before a one-way flow's first write to it.  They are not the hub's."""
+"""Notes the rows that a target has before a one-way flow's first write to it.  They are not the hub's.
+
+The rows of a table that has been two-way are the hub's.  A restricted flow lists those too, since it deletes and moves
+only the rows that it knows the target to have.
+"""
 
 from __future__ import annotations
 
@@ -31,15 +35,19 @@ WRITE_ONLY = (
 class Surveyor:
     """Surveys the target of one flow.  Only the task that writes the flow advances it."""
 
-    def __init__(self, store: State, route: Route, *, can_list: bool) -> None:
-        self._clock = store.clock
+    def __init__(self, store: State, route: Route, note_own: Callable[[list[str]], None], *, can_list: bool) -> None:
+        """`note_own` gets the keys of the listed rows if those are the hub's."""
+        self._clock, self._note_own = store.clock, note_own
         self._route, self._flow, self._claims = route, route.flow, Claims(store, route.flow)
         self._is_needed, self._can_list = holds_records(route.flow) and not route.two_way, can_list
         self._position: Any = None
 
     @property
     def is_done(self) -> bool:
-        return not self._is_needed or ((survey := self._claims.survey()) is not None and survey.is_done)
+        if not self._is_needed:
+            return True
+        survey = self._claims.survey()
+        return survey is not None and survey.is_done and not survey.has_unlisted_rows
 
     def advance(self, connector: Callable[[], Connector]) -> None:
         """Go on for a moment, unless it is done.  Raises Unavailable."""
@@ -48,7 +56,7 @@ class Surveyor:
         survey = self._claims.survey() or Survey()
         fingerprint = survey.fingerprint or self._route.fingerprint
         try:
-            if self._can_list and not self._list_some(connector()):
+            if self._can_list and not self._list_some(connector(), are_own=survey.is_done):
                 return
         except NotImplementedError:
             pass
@@ -61,17 +69,18 @@ class Surveyor:
             # It may overwrite any row, and need not wait for a right that its role may never get.
             log.debug("%s: the rows of the target cannot be listed: %s", self._flow.name, type(error).__name__)
             fingerprint = UNSURVEYED
-        self._claims.store_survey(replace(survey, is_done=True, fingerprint=fingerprint, time=self._clock.time()))
+        self._claims.store_survey(Survey(True, survey.cause, fingerprint, self._clock.time()))
         self._position = None
 
-    def _list_some(self, connector: Connector) -> bool:
+    def _list_some(self, connector: Connector, *, are_own: bool) -> bool:
         """Returns whether it has come to the end."""
-        if self._position is None and self._claims.any:
+        if self._position is None and self._claims.any and not are_own:
             self._claims.drop([key for key, _ in self._claims.items()])
+        note = self._note_own if are_own else self._claims.note_foreign
         deadline = self._clock.monotonic() + STEP_SECONDS
         for page in connector.scan(self._flow, self._position):
             check_page(page, "scan")
-            self._claims.note_foreign(list(self._keys(own_events(self._route, page.events))))
+            note(list(self._keys(own_events(self._route, page.events))))
             if page.events and page.position is not None and self._clock.monotonic() > deadline:
                 self._position = page.position
                 return False

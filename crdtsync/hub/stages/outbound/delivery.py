@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -32,7 +33,7 @@ from crdtsync.hub.stages.outbound.giving_way import send_or_queue
 from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.stages.outbound.numbers import Numbers
 from crdtsync.hub.stages.outbound.old_files import OldFiles
-from crdtsync.hub.stages.outbound.one_way import OneWay, RowSource
+from crdtsync.hub.stages.outbound.one_way import OneWay, RowSource, note_listed_rows
 from crdtsync.hub.stages.outbound.replication import Replication
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.weights import fitting, fitting_one_call
@@ -133,7 +134,8 @@ class Delivery:
         self.mover: Mover | None = None
         if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
             self.mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
-        self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in parts.source.surveyed)
+        note_own = partial(note_listed_rows, pipeline.state, flow.name)
+        self._surveyor = Surveyor(pipeline.state, route, note_own, can_list=flow.name in parts.source.surveyed)
         self._old_files = OldFiles(flow, self.worker, self.failures) if route.purges else None
         self._spans = _spans_of(pipeline, route)
         # Until it is false, the flow's first copy takes pages of new records whole; see `ordered/whole_pages.py`.

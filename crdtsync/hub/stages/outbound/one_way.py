@@ -35,6 +35,7 @@ from crdtsync.hub.store.state import State
 
 IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
 FIRST_IN_DOUBT = "?1"  # the same, until it has confirmed a first write
+LISTED = "?0"  # the target has the row from its two-way time.  If the flow's filter leaves it out, it is not deleted
 
 RowSource = Callable[[Sequence[str]], list[bytes | None]]
 
@@ -55,6 +56,17 @@ def doubt_sent_rows(store: State, flow: str, keys: Sequence[str]) -> None:
     store.rows.put_packed(dict.fromkeys(known, codec.pack(IN_DOUBT)))
 
 
+def note_listed_rows(store: State, flow: str, keys: Sequence[str]) -> None:
+    """The target has rows under these keys, and they need not be as the flow has last sent them."""
+    rows, unnoted = store.rows, store.rows.get(state.UNNOTED + flow)
+    sent = {name: rows.get(name, unnoted) for name in (_sent_key(flow, key) for key in keys)}
+    rows.put_packed({name: codec.pack(IN_DOUBT if _is_sent(each) else LISTED) for name, each in sent.items()})
+
+
+def _is_sent(noted: object) -> bool:
+    return bool(noted) and noted != LISTED
+
+
 class OneWay:
     """Its units of work touch no record, so they need no lock."""
 
@@ -73,7 +85,8 @@ class OneWay:
         if not self._remembers and not flow.dry_run:
             rows.put(state.UNNOTED + flow.name, True)
         self._unnoted = rows.get(state.UNNOTED + flow.name)  # the target may have records that are not remembered
-        # Nor are the rows remembered that it had while it was read.  Under a restriction, it may not learn other keys.
+        # Nor are the rows remembered that it had while it was read.  Under a restriction, it may not learn other keys,
+        # so those rows are listed; see `gate/survey.py`.
         self._was_read = not flow.restriction and decisions.holder_of(pipeline.state, flow).was_ever_read
         self._dependents = Dependents.of(pipeline.state, route)
         self._is_compared = bool(flow.restriction) and connector_can(pipeline.config, flow.system, "scan")
@@ -183,7 +196,7 @@ class OneWay:
             return Item(write, mapper.select(record.values), error=str(error))
         item = self._item(key, record) if shown else None
         if item is None:  # the target should not have the record
-            may_have = sent or force or not record.exists
+            may_have = _is_sent(sent) or force or not record.exists
             deletes = record.erased or (self._flow.deletes and may_have)
             return item_for(mapper, key, record, None, {}) if deletes else None
         item.write.is_first = not sent or sent == FIRST_IN_DOUBT
