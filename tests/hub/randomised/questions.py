@@ -77,6 +77,7 @@ class Questions:
         self._causes = set()  # of the questions about lost rows that have been answered since then
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._rekeyed = []  # the tables that have got another key since then
+        self._fitted = []  # the tables whose values an UPDATE has made fit a new type since then
         self._had_rows = []  # (table, tags) at the last agreement, and at each change of key since then
         self._has_saved_whole = False  # before then; see `_is_saved_whole`
         self._views = []  # that the source has dropped since the last agreement, and the hub leaves to a person
@@ -108,6 +109,10 @@ class Questions:
         is_renamed = table.former_names and all(name != table.name for name, _ in self._copied)
         if any(each is table for each in self._replaced) or (is_renamed and self._trial.source.kind == SQLITE):
             self._expect("type", table, column)
+
+    def note_values_made_to_fit(self, table):
+        """A table that is copied again is held at once, so the UPDATE may never reach the copy's old table."""
+        self._fitted.append(table)
 
     def note_new_key(self, table):
         self._rekeyed.append(table)
@@ -174,7 +179,7 @@ class Questions:
         self._has_saved_whole |= self._may_save_whole()
         self._rekeyed, self._had_rows = [], [(table, self._tags(table)) for table in self._trial.schema.values()]
         self._expected, self._replaced, self._unexplained, self._views = [], [], [], []
-        self._covered, self._migrated_again, self._causes = [], [], set()
+        self._covered, self._migrated_again, self._causes, self._fitted = [], [], set(), []
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
 
     def outstanding(self):
@@ -194,14 +199,17 @@ class Questions:
 
     def _is_saved_whole(self, question):
         """A table that is copied again is saved without a question.  That covers its columns."""
-        is_copied_again = not question.table.rules or any(each is question.table for each in self._rekeyed)
-        return question.column is not None and is_copied_again
+        return question.column is not None and self._is_copied_again(question.table)
+
+    def _is_copied_again(self, table):
+        return not table.rules or any(each is table for each in self._rekeyed)
 
     def _may_save_whole(self):
         """The old table is also saved if it has more rows than its source, which the migration may have lost."""
         rekeyed = ((table, tags) for table, tags in self._had_rows if any(each is table for each in self._rekeyed))
         has_lost_rows = any(tags - self._tags(table) for table, tags in rekeyed)
-        return has_lost_rows or any(map(self._is_saved_whole, self._expected))
+        has_unfit_values = any(map(self._is_copied_again, self._fitted))
+        return has_lost_rows or has_unfit_values or any(map(self._is_saved_whole, self._expected))
 
     def discard_saved(self):
         """Discard the tables that the hub lists as saved, if it has had a reason to save any without a question."""

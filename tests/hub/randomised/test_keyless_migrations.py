@@ -6,11 +6,13 @@ import pytest
 
 from tests.hub.clock import clock
 from tests.hub.randomised import dialects
-from tests.hub.randomised.column_types import AMOUNT, TAG
+from tests.hub.randomised.column_types import AMOUNT, INTEGER, TAG, VARCHAR
 from tests.hub.randomised.dice import Dice
+from tests.hub.randomised.events import new_types
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.questions import SAVED
+from tests.hub.randomised.retypings import Retyping
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE, Setup
 from tests.hub.randomised.statements import Insert
@@ -51,3 +53,25 @@ def test_a_column_that_is_dropped_just_before_a_new_key_is_saved_with_its_table(
         assert prices == [(5,)] * 3
         answered = json.loads(trial.hub.command("conflicts", "list", "--status", "resolved").out)
         assert {each["kind"] for each in answered} == {"rename"}
+
+
+def test_values_that_an_update_converts_just_before_their_type_changes_are_saved_with_their_table(tmp_path):
+    """The table is held before the hub reads the UPDATE, so the copy's old table still has the texts."""
+    setup = Setup((SQLITE, SQLITE), is_virtual=True, migrates=True, asks_about_drops=True)
+    with trial_of(Plan(1, setup, ()), tmp_path, None, PATIENCE) as trial:
+        trial._prepare(Dice(1))
+        table = trial.schema["item"] = Table("item")
+        for column in Column("tag", TAG, is_nullable=False), Column("order", AMOUNT), Column("size", VARCHAR):
+            table.add(column)
+        trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
+        with trial.application.transaction(trial.source) as transaction:
+            transaction.run(Insert(table, [{"tag": "bed", "size": "wide"}]))
+        trial.agree()
+        dice, to_length = Dice(1), Retyping(VARCHAR, INTEGER, "length({})", is_lost=str.isalpha)
+        dice.chance = lambda _: False  # so an UPDATE converts the values
+        new_types._convert(trial, dice, table, table.columns["size"], to_length)
+        clock.sleep(15)
+        copy = trial.sites[1]
+        (saved,) = filter(SAVED.search, columns_of(copy.database))
+        assert [copy.run(f"SELECT size FROM {name}") for name in (saved, "item")] == [[("wide",)], [(4,)]]
+        trial.agree()

@@ -50,16 +50,19 @@ def _convert(trial, dice, table, column, retyping):
     trial.claim(("column", table.name, column.name) if table.key else ("table", table.name))
     name = quoted(column.name)
     formula = retyping.formula.format(name)
+    may_lose = retyping.is_lost and not (retyping.is_one_type_in_sqlite and trial.source.kind == SQLITE)
     if retyping.old is DATE and trial.source.kind == SQLITE:
         _retype(trial, table, column, retyping.new, f"{name} || ' 00:00:00'")
     elif not formula:
         _retype(trial, table, column, retyping.new)
     elif (trial.source.kind != MARIADB or retyping is ROUNDING) and dice.chance(0.6):
-        if retyping.is_lost and not (retyping.is_one_type_in_sqlite and trial.source.kind == SQLITE):
+        if may_lose:
             trial.questions.expect_about_type(table, column, retyping.is_lost)
         _retype(trial, table, column, retyping.new, formula)
     elif retyping.is_update_first:
         trial.questions.allow_about_type(table, column)
+        if may_lose:
+            trial.questions.note_values_made_to_fit(table)
         _update_all(trial, table, column, formula)
         _retype(trial, table, column, retyping.new)
     else:
