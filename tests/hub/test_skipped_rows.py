@@ -108,8 +108,13 @@ def test_a_row_that_never_matched_neither_withdraws_nor_deletes_another_systems_
     assert hub.records == SHOWN
 
 
-def test_the_deletion_of_a_row_that_the_backfill_has_yet_to_reach_counts(driven):
+@pytest.mark.parametrize("was_deleted_before", [False, True])
+def test_the_deletion_of_a_row_that_the_backfill_has_yet_to_reach_counts(driven, was_deleted_before):
     hub = driven(a="in", b=FILTERED, rows=SHOWN)
+    if was_deleted_before:
+        hub.a.read(hub.a.delete("K"))
+        hub.a.read(hub.a.emit("K", SHOWN["K"]))
+    assert hub.records == SHOWN
     with hub.b.filling():
         hub.b.read(hub.b.emit("K", {}, deleted=True))
     assert hub.records == {}

@@ -16,9 +16,12 @@ KEYED = "CREATE TABLE item (name text PRIMARY KEY, price int)"
 LAMP = "INSERT INTO item VALUES ('lamp', 1)"
 
 
-def change_in_both(start, table, in_source, in_copy, *, is_delivered):
+def change_in_both(start, table, in_source, in_copy, *, is_delivered, earlier=()):
     trial = start(table, LAMP)
     source, copy = trial.sites
+    for statement in earlier:
+        source.run(statement)
+        clock.sleep(3)
     make_one_way(trial, keeps_triggers=True)
     clock.sleep(3)
     if not is_delivered:
@@ -37,6 +40,7 @@ def all_conflicts(trial):
     return json.loads(trial.hub.command("conflicts", "list", "--status", "all").out)
 
 
+@pytest.mark.parametrize("earlier", [(), ("DELETE FROM item", LAMP)], ids=["first row", "reused key"])
 @pytest.mark.parametrize(
     ("table", "in_source", "in_copy", "expected"),
     [
@@ -47,8 +51,8 @@ def all_conflicts(trial):
     ],
     ids=["update of equal rows", "update of an updated row", "deletion of equal rows", "deletion under a key"],
 )
-def test_a_delivered_change_is_no_rival_of_the_copy(start, table, in_source, in_copy, expected):
-    trial = change_in_both(start, table, in_source, in_copy, is_delivered=True)
+def test_a_delivered_change_is_no_rival_of_the_copy(start, table, in_source, in_copy, expected, earlier):
+    trial = change_in_both(start, table, in_source, in_copy, is_delivered=True, earlier=earlier)
     assert rows_of(trial, "SELECT * FROM item") == [expected] * 2
     assert all_conflicts(trial) == []
 

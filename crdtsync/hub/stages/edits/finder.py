@@ -171,8 +171,9 @@ class EditFinder:
     def take_first_values(self, sighting: Sighting) -> None:
         """Give the link what the system must have had at the start."""
         work, record, link, arrival = sighting.work, sighting.record, sighting.link, sighting.arrival
-        is_filling = self._flow.name in arrival.origin.filling and (link.exists or record.merged.deleted_at > NEVER)
-        if arrival.origin.baseline or is_filling:
+        # A row may be older than its record's deletion.  The deletion of that row is as new as the log says.
+        may_be_old = link.exists or (sighting.snapshot[EXISTS] and record.merged.deleted_at > NEVER)
+        if arrival.origin.baseline or (may_be_old and self._flow.name in arrival.origin.filling):
             sighting.is_baseline = True
             sighting.has_returned = link.exists and NEVER < record.merged.deleted_at < link.created_at
             if sighting.snapshot[EXISTS] and sighting.are_all_rows_linked:
