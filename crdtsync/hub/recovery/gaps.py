@@ -10,14 +10,17 @@ from typing import Any
 from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.sent_moves import SentMoves
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery.observer import is_observed
 from crdtsync.hub.recovery.open_gaps import GapKind, note_gap, note_refill, open_gap
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.gate.addresses import awaits_preview
 from crdtsync.hub.stages.inbound.brakes import Brake
+from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
@@ -122,7 +125,7 @@ class Gaps:
                     gap.kind,
                     reason,
                     lacks_base=self._may_hide_writes(flow, gap, read_until),
-                    may_hide_updates=has_lost_log and flow.is_keyless and self._config.two_way(flow),
+                    may_hide_updates=has_lost_log and self._may_hide_updates(flow),
                     is_replaced=gap.is_replaced,
                     is_log_whole=gap.is_log_whole,
                     is_only_of_table=bool(gap.resource),
@@ -171,6 +174,17 @@ class Gaps:
             return True
         has_standby = bool(heartbeats.standbys(self._store, self._config.systems[flow.system]))
         return read_until < self._started and (self._has_unheard or has_standby)
+
+    def _may_hide_updates(self, flow: Flow) -> bool:
+        """Only a known row can have got another form.  A former one-way copy has none until it is read."""
+        if not (flow.is_keyless and self._config.two_way(flow)):
+            return False
+        route = next(each for each in self._routes if each.flow.name == flow.name)
+        for keys in chunks(linked_keys(self._store, route), SLICE):
+            work = Work(self._store)
+            if any(work.link(record, route.link_prefix).may_exist for record in work.records(flow.entity, keys)):
+                return True
+        return False
 
     def reason_to_wait(self, route: Route) -> Reason | None:
         """Return None if the table that this route reads may be written now."""

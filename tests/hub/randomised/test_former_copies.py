@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.hub.clock import clock
+from tests.hub.randomised import test_freed_ids
 from tests.hub.randomised.test_findings import rows_of, start
 from tests.hub.randomised.test_unread_copies import make_one_way, set_directions
 
@@ -64,3 +65,28 @@ def test_a_change_that_the_copy_has_not_got_is_still_reported(start, table, in_s
     trial = change_in_both(start, table, in_source, "DELETE FROM item", is_delivered=False)
     rows_of(trial, "SELECT * FROM item")
     assert {each["field"] for each in all_conflicts(trial)} == {field}
+
+
+@pytest.mark.parametrize(
+    ("statements", "expected"),
+    [
+        (["UPDATE item SET price = 3"], [("lamp", 3)]),
+        (
+            ["INSERT INTO item VALUES ('desk', 2)", "UPDATE item SET price = 3 WHERE price = 2"],
+            [("desk", 3), ("lamp", 1)],
+        ),
+    ],
+    ids=["copied row", "new row"],
+)
+def test_a_log_that_was_removed_from_a_copy_holds_no_table_without_a_key(start, statements, expected):
+    trial = start(KEYLESS, LAMP)
+    test_freed_ids.make_one_way(trial, keeps_triggers=False)
+    clock.stall("verify/copy", "scan/copy")
+    set_directions(trial, "both", "both")
+    clock.sleep(3)
+    for statement in statements:
+        trial.sites[1].run(statement)
+    clock.sleep(3)
+    clock.stall()
+    assert rows_of(trial, "SELECT * FROM item") == [expected] * 2
+    assert all_conflicts(trial) == []
