@@ -100,10 +100,11 @@ class Gaps:
                     self._store.rows.delete(self._scan_key)
                     self._scanned_at = 0
 
-    def note(self, gap: Gap, *, is_backfilled: bool, read_until: float) -> None:
+    def note(self, gap: Gap, *, is_backfilled: bool, read_until: float, unaffected: Collection[str] = ()) -> None:
         """Call it before the position after the gap is stored.
 
         `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
+        `unaffected` names the flows that need nothing of the missing part.
         """
         if gap.kind == "failover" and self._scanned_at:  # the connector knows only how far the stream has read
             gap = Gap(MAY_LACK_SCANNED, "restored", gap.resource)
@@ -113,7 +114,7 @@ class Gaps:
                 self._moves.note_gap()
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)
-        for flow in self._flows_of(gap.resource):
+        for flow in (each for each in self._flows_of(gap.resource) if each.name not in unaffected):
             if not flow.outbound and gap.kind in ("restored", "failover"):
                 self._store.rows.put(state.WENT_BACK + flow.name, self._clock.time())
             if flow.name in self.verified:

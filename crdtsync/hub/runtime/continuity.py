@@ -185,6 +185,7 @@ class _Noting:
         elif not holder.is_read:
             is_known = is_table and (holder.was_ever_read or holder.copy is not None)
             holder.has_old_log = is_table and holder.copy is not None and self._may_have_been_logged(holder)
+            holder.is_in_old_log = holder.has_old_log
             if holder.has_old_log:
                 self._await_next_second()
             holder.resumed_at, holder.is_prepared = self._store.clock.time() if is_known else 0, False

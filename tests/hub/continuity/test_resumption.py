@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from crdtsync.hub.connector import Gap
 from crdtsync.hub.recovery.open_gaps import open_gap
 from crdtsync.hub.stages.inbound.resumption import Resumption
 from crdtsync.hub.store import state
@@ -51,6 +52,26 @@ def test_the_log_from_the_time_of_the_copy_is_skipped(stages, has_old_log, kept)
     resumption = resume(stages.start(FILE), 100.5, copy=Copy(), has_old_log=has_old_log)
     events = [replace(row("1"), time=time, own=time == 101) for time in (99, 100, 100.4, 100.5, None, 101)]
     assert [each.time for each in resumption.without_old_log(events)] == kept
+
+
+@pytest.mark.parametrize(
+    ("event_time", "lag", "gap", "is_unaffected"),
+    [
+        (99, 60, Gap("lost"), True),
+        (101, 60, Gap("lost"), False),
+        (99, 0, Gap("lost"), False),
+        (99, 60, Gap("restored", "restored"), False),
+        (99, 60, Gap("replaced", is_replaced=True), False),
+    ],
+    ids=["old log", "an edit", "caught up", "restored", "replaced"],
+)
+def test_only_the_loss_of_a_copys_old_log_needs_no_gap(stages, event_time, lag, gap, is_unaffected):
+    resumption = resume(stages.start(FILE), 100, copy=Copy(), has_old_log=True, is_in_old_log=True)
+    route = stages.routes["b.item"]
+    resumption.note_events([replace(row("1"), resource=route.flow.resource, time=event_time)])
+    resumption.note_stream(clock.time() - lag)
+    after_restart = Resumption(stages.pipeline, [route], {"b.item"}, {"b.item"})
+    assert [bool(each.unaffected_by(gap)) for each in (resumption, after_restart)] == [is_unaffected] * 2
 
 
 def copied(stages, *later):

@@ -359,6 +359,22 @@ def test_a_copy_that_is_no_longer_read_loses_its_triggers_and_can_be_read_again(
     assert is_healthy(running)
 
 
+def test_a_copy_whose_slot_was_removed_is_read_again_without_a_gap(database, write_file, start, caplog):
+    office, branch = shops(database, "sqlite", "postgres")
+    text = write_file(office, branch)
+    running = start()
+    settle(office, branch)
+    running.config.path.write_text(text.replace('"both"', '"in"', 1).replace('"both"', '"out"'))
+    running.reload()
+    remove(running, unused=True)
+    assert not branch.run("SELECT slot_name FROM pg_replication_slots WHERE database = current_database()")
+    caplog.clear()
+    running.config.path.write_text(text)
+    running.reload()
+    settle(office, branch)
+    assert is_healthy(running) and "verified at once" not in caplog.text
+
+
 def test_the_pairs_of_ids_stay_when_a_systems_last_table_has_left_the_file(database, write_file, start):
     office, branch = database("sqlite"), database("sqlite")
     office.run(PEOPLE[0], PEOPLE[2])

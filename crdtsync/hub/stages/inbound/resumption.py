@@ -5,7 +5,9 @@
 | left alone               | differ by its own edits        | takes those from the log, or else verifies it first      |
 | written, as a copy       | are the hub's, as of some time | skips its old log, and links them without seeing edits   |
 
-A copy's edits from that time do not count, as they did not then.  The gate saves the rows that it replaces.
+A copy's edits from that time do not count, as they did not then.  The gate saves the rows that it replaces.  So
+nothing is missing if that part of the log is gone, as after `hub remove`.  The stream keeps its position all the same,
+since its versions have to stay above those in the links.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from contextlib import suppress
 
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Event
+from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.mapping.pages import Invalid, Reading
@@ -52,6 +54,8 @@ class Resumption:
         readers = (route for route in routes if route.exact and not (route.flow.dry_run or route.flow.movements))
         found = ((route, decisions.holder_of(self._store, route.flow)) for route in readers)
         self._resumed = {route.flow.name: (route, holder) for route, holder in found if holder.resumed_at}
+        self._in_old_log = {name for name, (_, holder) in self._resumed.items() if holder.is_in_old_log}
+        self._began = self._store.clock.time()
 
     def is_resumed(self, route: Route) -> bool:
         return route.flow.name in self._resumed
@@ -104,6 +108,30 @@ class Resumption:
             if name in self._filling and holder.has_old_log
         }
         return [each for each in events if each.resource not in since or _is_new(each, since[each.resource])]
+
+    def unaffected_by(self, gap: Gap) -> Collection[str]:
+        """Return the flows of which nothing has been read yet, so that their backfills cover what a log has lost."""
+        is_only_loss = gap.kind in ("lost", "emptied") and not gap.is_replaced
+        return {name for name in self._in_old_log if is_only_loss and name in self._filling}
+
+    def note_events(self, events: list[Event]) -> None:
+        """Call it before the gaps of the same page are noted, since those may come after its events."""
+        if self._in_old_log:
+            edited = {event.resource for event in self.without_old_log(events)}
+            self._leave_old_log({name for name in self._in_old_log if self._resumed[name][0].flow.resource in edited})
+
+    def note_stream(self, read_until: float) -> None:
+        """Call it before a backfill can learn that the stream has come so far, for which it waits."""
+        if self._in_old_log and read_until >= self._began:
+            self._leave_old_log(self._in_old_log)
+
+    def _leave_old_log(self, names: set[str]) -> None:
+        for flow in (self._resumed[name][0].flow for name in sorted(names)):
+            with self._pipeline.lock:
+                stored = decisions.load(self._store, flow.entity)
+                stored.holders[flow.link].is_in_old_log = False
+                decisions.save(self._store, flow.entity, stored)
+            self._in_old_log.remove(flow.name)
 
     def link_copied_rows(self, work: Work, readings: Sequence[Reading]) -> None:
         """Call it before the stage that finds the edits."""

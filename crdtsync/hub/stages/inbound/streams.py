@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import logging
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from functools import partial
 from typing import Any, Literal
@@ -286,8 +286,9 @@ class PageReader:
 
     def _apply(self, method: Method, page: Page, position: Any) -> Steps[Any]:
         """Returns the stored position."""
+        self._intake.resumption.note_events(page.events)
         if page.gaps or page.rescan:
-            self._note_gaps(page)
+            self._note_gaps(page, self._intake.resumption.unaffected_by)
         if page.events and (events := self._intake.screen(page.events)) is not page.events:
             page = dataclasses.replace(page, events=events)
         key, moved = self._position_key(method), page.position is not None and page.position != position
@@ -313,12 +314,13 @@ class PageReader:
             self._store.node.sync()
             self._unsynced.discard(method)
 
-    def _note_gaps(self, page: Page) -> None:
+    def _note_gaps(self, page: Page, unaffected_by: Callable[[Gap], Collection[str]] = lambda _: ()) -> None:
         gaps = page.gaps or [Gap(f"{self._system} has lost changes.")]
         self._hold.note_gap()
         for gap in gaps:
             is_backfilled = page.rescan and self._backfills.can_scan
-            self._intake.gaps.note(gap, is_backfilled=is_backfilled, read_until=self.read_until)
+            unaffected = unaffected_by(gap)
+            self._intake.gaps.note(gap, is_backfilled=is_backfilled, read_until=self.read_until, unaffected=unaffected)
         for route in self._intake.routes if page.rescan else ():
             flow = route.flow
             is_affected = any(not gap.resource or flow.resource in ("", gap.resource) for gap in gaps)
@@ -351,6 +353,7 @@ class PageReader:
             )
             worker.details["backlog"] = dataclasses.asdict(page.backlog) | {"seconds": seconds}
         self._intake.gaps.note_stream(read_until := max(self.read_until, read_until or 0))
+        self._intake.resumption.note_stream(read_until)
         self.read_until = read_until
         if self._transactions is not None:
             self._ahead.note_page(read_until)

@@ -46,6 +46,7 @@ class Holder(Struct):
     resumed_at: float = 0  # when a file began to read it after one that did not, until all its rows have been read
     is_prepared: bool = False  # for that; see `stages/inbound/resumption.py`
     has_old_log: bool = False  # likewise: its stream may begin in the time when the table was a copy
+    is_in_old_log: bool = False  # and has neither caught up since, nor brought an edit of the table
     places: str = ""  # the `Route.places` under which the hub has noted which of its rows are under other keys
 
     @property
