@@ -22,6 +22,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.former_copies import History
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.gate.addresses import rekey_former
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy, Decisions
@@ -87,8 +88,10 @@ def _keep_addresses(pipeline: Pipeline, entity: str, before: Decisions) -> None:
             row["key"], row["first_names"] = flows[row["link"]].key, flows[row["link"]].first_names
     store.put_large(state.CONFIG, published)
     for link, holder in before.holders.items():
+        flow = flows.get(link) or next(iter(flows.values()))
+        rekey_former(store, holder.system, flow)
         if holder.writer or holder.copy:  # also a copy that has left the file, since it may return
-            adopt_rows(store, link, flows.get(link) or next(iter(flows.values())))
+            adopt_rows(store, link, flow)
 
 
 class _Renamer:

@@ -143,6 +143,17 @@ def test_a_copy_that_returns_loses_the_rows_without_a_key_that_were_deleted_unde
     three.have(three.all, visit=[("once", "Bo")])
 
 
+def test_a_table_without_a_key_returns_unasked_when_its_parent_gets_local_ids(sites):
+    both, office, branch = copied(sites)
+    both.start(branch, two_way=False, tables=ONLY_CUSTOMERS)
+    both.settle(branch, tables=ONLY_CUSTOMERS)
+    office.run(delete("visit", "once"), visit("later", "Cy"))
+    both.start(branch)
+    both.rest()
+    assert not rows(both.running, state.OPEN_CONFLICTS)
+    both.settle(branch)
+
+
 def test_a_due_change_reaches_a_former_copy_whose_value_looks_like_a_form_of_the_new_one(sites):
     both, office, branch = copied(sites, tables=ONLY_CUSTOMERS)
     with both.undelivered():

@@ -15,6 +15,9 @@ def table(direction, resource="first", keys=""):
     return flow("shop", direction, f'resource = "{resource}"\n{name}\n{keys}')
 
 
+ELSEWHERE = system("depot", "Tables") + flow("depot", "in", 'resource = "first"')
+
+
 @pytest.fixture
 def start(stages):
     """`start(flows)` returns the last of them."""
@@ -38,8 +41,16 @@ def start(stages):
         ([table("in", "second"), table("in")], False),
         ([table("in") + table("in", "second")], False),
         ([table("in", "second", "dry_run = true")], False),
+        ([table("out"), table("in")], False),
+        ([ELSEWHERE, table("in")], False),
+        ([ELSEWHERE, ELSEWHERE, table("in", keys='key = "code"')], True),
+        ([table("in", "second"), ELSEWHERE, table("in", "second")], True),
+        ([table("in", "second", "dry_run = true"), table("in", "second")], True),
     ],
-    ids=["same", "table", "key", "restarted", "corrected", "added", "dry run"],
+    ids=[
+        *("same", "table", "key", "restarted", "corrected", "added", "dry run"),
+        *("turned back", "returned", "returned with a key", "returned unaccepted", "after a dry run"),
+    ],
 )
 def test_a_source_waits_for_a_preview_if_its_address_has_replaced_another(stages, start, files, waits):
     *_, last = map(start, [table("in"), *files])

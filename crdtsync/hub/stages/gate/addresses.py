@@ -10,12 +10,13 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.claims import Claims, Survey
 from crdtsync.hub.recovery.open_gaps import copy_gap
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import ROW, Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -51,9 +52,9 @@ def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
     for old in earlier:
         if old.is_from_release and old.outbound and (claims := Claims(store, old)).survey() is None:
             claims.store_survey(Survey(is_done=True, fingerprint=old.fingerprint))
-    earlier_by_place = grouped(earlier, _entity_and_system)
-    for place, now in grouped(flows, _entity_and_system).items():
-        before: list[Flow] = list(earlier_by_place.get(place, ()))
+    earlier_by_place, by_place = grouped(earlier, _entity_and_system), grouped(flows, _entity_and_system)
+    for place in {**earlier_by_place, **by_place}:
+        now, before = by_place.get(place, []), list[Flow](earlier_by_place.get(place, ()))
         _note_readers(store, [flow for flow in now if flow.inbound], [flow for flow in before if flow.inbound])
         for flow in now:
             if flow.outbound:
@@ -92,14 +93,16 @@ def _follow_renaming(store: State, flow: Flow, before: list[Flow]) -> None:
 
 
 def _note_readers(store: State, now: list[Flow], before: list[Flow]) -> None:
-    if not now:
+    """The addresses are also kept while nothing is read, since the records stay and a flow may return with another."""
+    if (flow := next(iter(now or before), None)) is None:
         return
     present = list(map(address_of, now))
-    former = former_addresses(store, now[0]) or list(map(address_of, before))
-    if any(each not in present for each in former) and any(each not in former for each in present):
-        store.rows.put(_former_key(now[0]), [list(each) for each in former])
-    elif former_addresses(store, now[0]):
-        store.rows.delete(_former_key(now[0]))
+    former = former_addresses(store, flow) or list(map(address_of, before))
+    is_replaced = any(each not in present for each in former) and any(each not in former for each in present)
+    if is_replaced or not now:
+        store.rows.put(_former_key(flow), [list(each) for each in former])
+    elif former_addresses(store, flow):
+        store.rows.delete(_former_key(flow))
 
 
 def _former_key(flow: Flow) -> str:
@@ -119,6 +122,13 @@ def awaits_preview(store: State, flow: Flow) -> bool:
 def accept(store: State, flow: Flow) -> None:
     """The flow is read at its new address from now on."""
     store.rows.put(_former_key(flow), [*map(list, former_addresses(store, flow)), list(address_of(flow))])
+
+
+def rekey_former(store: State, system: str, flow: Flow) -> None:
+    """The records that were read in a system from tables without a key have been renamed to fit the flow's key."""
+    key = _former_key(replace(flow, system=system))
+    if former := store.rows.get(key):
+        store.rows.put(key, [[table, address_of(flow).key if old[-1] == ROW else old] for table, old in former])
 
 
 def forget_former(store: State, flow: Flow) -> None:
