@@ -1,6 +1,7 @@
-"""Finds the added tables that a hub has had before, and whose rows it has linked by their equal ids.
+"""Finds the added tables that a hub has had before, so that their rows stay linked to their records.
 
-They are not compared.  A comparison can take a row that was edited meanwhile for two, and would then choose local ids.
+Those that it has linked by their equal ids are not compared.  A comparison can take a row that was edited meanwhile for
+two, and would then choose local ids.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.schema.setup.entities import Subject
 from crdtsync.hub.schema.setup.names import listed
 from crdtsync.hub.schema.setup.targets import Target
@@ -15,6 +17,20 @@ from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.inventory.decisions import Decisions
 
 FindDecisions = Callable[[HubConfig, Sequence[str]], Mapping[str, Decisions]]  # by entity.  Empty without the hub
+
+
+def keep_keyless(
+    config: HubConfig, new: Sequence[Subject], tables: Sequence[TableDefinition], find_decisions: FindDecisions
+) -> None:
+    """A table that has run without a key returns so, or the hub could not tell what has changed in it meanwhile.
+
+    One that now has a primary key, or to which one of the copied `tables` refers, needs its key.
+    """
+    parents = {key.table for table in tables for key in table.foreign_keys}
+    free = {each.name: each for each in new if each.key and not (each.table.primary_key or each.table.name in parents)}
+    for name, decisions in find_decisions(config, list(free)).items() if free else ():
+        if decisions.key_references is not None:
+            free[name].key = ()
 
 
 class Returning:

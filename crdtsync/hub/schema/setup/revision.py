@@ -45,7 +45,7 @@ from crdtsync.hub.schema.setup.later_subjects import LaterSubjects
 from crdtsync.hub.schema.setup.layout import Layout, source_of
 from crdtsync.hub.schema.setup.names import listed
 from crdtsync.hub.schema.setup.request import Outcome, Request
-from crdtsync.hub.schema.setup.returning import FindDecisions, Returning
+from crdtsync.hub.schema.setup.returning import FindDecisions, Returning, keep_keyless
 from crdtsync.hub.schema.setup.revised_text import Revision
 from crdtsync.hub.schema.setup.selection import Selection, select
 from crdtsync.hub.schema.setup.targets import Target, target_of
@@ -154,6 +154,7 @@ class _Steps:
         paired = PairTable(db, layout.source).resources()
         subjects = LaterSubjects(layout, catalogue, selection, paired, self._endings)
         self._refuse_unfit(subjects, gaining)
+        keep_keyless(self._editor.config, subjects.new, [each.table for each in subjects.all], self._find_decisions)
         turned, two_way = [name for name in gaining if name in layout.targets], [*layout.two_way_targets, *gaining]
         revision = Revision(layout, selection, subjects, [], self._added, turned, two_way, self._request.insecure)
         compared = self._place(revision)
