@@ -349,3 +349,27 @@ def test_an_edit_is_listed_although_its_log_is_read_after_the_drop_and_the_notes
     sites.have([branch], "SELECT DISTINCT price FROM items", [(9,)])
     assert [key for prefix in (NOTES, LISTED) for key in store_of(sites).bucket.keys(prefix)] == []
     assert values(sites) == [("size", "11")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("layout", [OWN_NODE, STOPPED_HUB])
+@pytest.mark.parametrize("renamer", [0, 1], ids=["office", "branch"])
+def test_an_edit_is_listed_once_although_its_row_changes_its_key(request, layout, renamer):
+    sites, both = leave(request, "sqlite", layout, SHOP, "SELECT code FROM people")
+    office, branch = both
+    branch.run("UPDATE people SET town = 'Bath'")
+    office.run("ALTER TABLE people DROP COLUMN town")
+    come_back(sites)
+    until(lambda: listed(sites) == [("people", "ann", {"town": "Bath"})], 60)
+    sites.have(both, "SELECT * FROM people", [("ann", "Ann Lee")])
+
+    def rename(code):
+        both[renamer].run(f"UPDATE people SET code = '{code}', name = '{code}'")
+        sites.have(both, "SELECT * FROM people", [(code, code)])
+        clock.sleep(5)
+
+    rename("anna")
+    assert listed(sites) == [("people", "anna", {"town": "Bath"})]
+    sites.take_reports()
+    rename("anne")
+    assert listed(sites) == []

@@ -53,6 +53,13 @@ class ColumnNote(Struct):
         """Return whether the column has kept its type, so that a copy has nothing to alter."""
         return self.topic == "converted" and self.former is None
 
+    def report_id(self, link: str, key: str, time: float) -> str:
+        """Return the id of the report about the edit with this time, which a copy's link has under a record's key."""
+        return "r" + state.digest(self.id, link, key, time)[:15]
+
+    def listed_key(self, report_id: str) -> str:
+        return f"{LISTED}{self.id}/{report_id}"
+
     def save(self, store: State, system: str) -> None:
         store.rows.put(self._key(system), msgspec.to_builtins(self) | {"fill": self.fill})  # in its own type
 

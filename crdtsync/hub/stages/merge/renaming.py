@@ -9,6 +9,7 @@ A branch moves its own link later; see `store/logs/site_renames.py`.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import product
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
 from crdtsync.hub.recovery.undated_keys import key_edit_of, review_key
 from crdtsync.hub.rules.extension import extension_of
+from crdtsync.hub.rules.migrations.column_notes import load_notes
 from crdtsync.hub.stages.merge import oversold
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amounts
@@ -79,6 +81,7 @@ class Renamer:
         edit = self._edit(arrival)
         notice = replace(notice, renamed_by=edit.system, is_undated=edit.is_undated)
         remote = {prefix: work.link(record, prefix) for prefix in sorted(layout.elsewhere)}
+        self._move_listed_edits(work, record, key)
         for route in (each for each in self._one_way if not Places(work, each).is_mirror):
             self._make_room(work, route, target, may_have_row(work, route, target))
             Places(work, route).follow(record.key, key, edit)
@@ -283,16 +286,29 @@ class Renamer:
                 target.rows[state.OPEN_CONFLICTS + mark.id] = row | {"key": target.key}
         self.move_letters(work, key, target)
 
+    def _move_listed_edits(self, work: Work, record: Record, key: str) -> None:
+        """Otherwise an edit that a migration has overtaken is reported again.  Call it before the links move."""
+        copies = [route for route in self._outbound if route.two_way and route.flow.table_like]
+        for model in sorted({route.flow.table_like for route in copies}):
+            for note, route in product(load_notes(work.state, model, self._entity), copies):
+                if (edit := work.link(record, route.link_prefix).edits.get(note.field)) is None:
+                    continue
+                old, new = (note.report_id(route.flow.link, each, edit.time) for each in (record.key, key))
+                if work.get(note.listed_key(old)):
+                    work.late[note.listed_key(old)], work.late[note.listed_key(new)] = None, True
+                    _move_letter(work, old, new, key)
+
     def move_letters(self, work: Work, key: str, target: Record) -> None:
         elsewhere = work.entity(self._entity).layout.elsewhere
         for route in (each for each in self._outbound if each.link_prefix not in elsewhere):
-            if letter := work.get(self._letter_key(route, key)):
-                id = dead_letters.delivery_id(route.flow, target.key)
-                work.late[self._letter_key(route, key)] = None
-                work.late[state.DEAD_LETTERS + id] = letter | {"id": id, "key": target.key}
+            old, new = (dead_letters.delivery_id(route.flow, each) for each in (key, target.key))
+            _move_letter(work, old, new, target.key)
 
-    def _letter_key(self, route: Route, key: str) -> str:
-        return state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, key)
+
+def _move_letter(work: Work, old_id: str, id: str, key: str) -> None:
+    if letter := work.get(state.DEAD_LETTERS + old_id):
+        work.late[state.DEAD_LETTERS + old_id] = None
+        work.late[state.DEAD_LETTERS + id] = letter | {"id": id, "key": key}
 
 
 def resealed(fields: Fields, struct: T, key: str) -> T:

@@ -24,7 +24,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.equality import equal
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.rules.migrations.column_notes import LISTED, ColumnNote, editing_copies, followed_by, load_notes
+from crdtsync.hub.rules.migrations.column_notes import ColumnNote, editing_copies, followed_by, load_notes
 from crdtsync.hub.rules.migrations.defaults import is_default
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
@@ -77,11 +77,11 @@ class _Outdated(NamedTuple):
 
     @property
     def report_id(self) -> str:
-        return "r" + state.digest(self.note.id, self.copy.route.flow.link, self.key, self.edit.time)[:15]
+        return self.note.report_id(self.copy.route.flow.link, self.key, self.edit.time)
 
     @property
     def listed_key(self) -> str:
-        return f"{LISTED}{self.note.id}/{self.report_id}"
+        return self.note.listed_key(self.report_id)
 
 
 class OutdatedEdits:
