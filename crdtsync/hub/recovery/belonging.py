@@ -11,6 +11,7 @@ from collections.abc import Collection
 from functools import cached_property
 from itertools import chain
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
@@ -85,3 +86,41 @@ class Belonging:
         rows = [record.merged.values | link.known | link.pending for link in links if link.exists]
         rows += [record.merged.values] if record.merged.exists else []
         return [row_of(key_fields(flows), key, row) for row in rows]
+
+
+class BranchView(Belonging):
+    """Goes by one branch's own rows, which may have come with a delivery that the hub has forgotten."""
+
+    def __init__(self, pipeline: Pipeline, reader: Route) -> None:
+        super().__init__(pipeline, reader.flow.entity)
+        self._system = reader.flow.system
+
+    def includes(self, key: str) -> bool:
+        """Return whether a row follows one that the branch has, and that meets the condition there."""
+        return self._is_own(self._system, [(self._entity, key)], if_gone=False)
+
+    def _versions(self, entity: str, key: str) -> list[Row]:
+        """The record stands in for a row that the branch lacks, unless the condition reads that row."""
+        pipeline, work = self._pipeline, Work(self._pipeline.state)
+        record, flows = work.record(entity, key), pipeline.config.flows_about(entity)
+        routes = (pipeline.routes[flow.name] for flow in flows if flow.inbound and flow.system == self._system)
+        links = (work.link(record, route.link_prefix) for route in routes)
+        rows = [record.merged.values | link.known | link.pending for link in links if link.exists]
+        if not rows and record.merged.exists and follows_parents(pipeline, self._system, entity):
+            rows = [record.merged.values]
+        return [row_of(key_fields(flows), key, row) for row in rows]
+
+
+def follows_parents(pipeline: Pipeline, system: str, entity: str) -> bool:
+    """Return whether a table's rows belong to the system's subset through their parents."""
+    rule = Members(pipeline.state, system).rule(entity)
+    return bool(rule and rule.followed)
+
+
+def roots_of(pipeline: Pipeline, system: str, entity: str) -> set[str]:
+    """Return the entities with the condition's columns that a table follows, directly or through others."""
+    members, reached = Members(pipeline.state, system), [entity]
+    for name in reached:  # which grows
+        rule = members.rule(name)
+        reached += {parent for _, parent in (rule.followed if rule else ())}.difference(reached)
+    return {name for name in reached[1:] if not follows_parents(pipeline, system, name)}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import chain
 
@@ -14,10 +14,12 @@ from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.recovery.belonging import BranchView, follows_parents
 from crdtsync.hub.recovery.link_notes import LinkNotes
 from crdtsync.hub.recovery.open_gaps import OpenGap, open_gap
 from crdtsync.hub.recovery.unmerged_edits import await_merges
 from crdtsync.hub.rules.ids.enforced import EnforcedKeys
+from crdtsync.hub.rules.privacy.screen import Outside
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass
 from crdtsync.hub.safety.verification.repairs import RECORDS_AT_ONCE
 from crdtsync.hub.store.links import gaps
@@ -66,16 +68,33 @@ class Comparing(Pass):
 
     def _missing(self) -> Steps[dict[str, Vanished]]:
         """Return the records that the table should have, or is thought to have, and has not listed."""
-        store, missing = self._job.pipeline.state, dict[str, Vanished]()
+        missing = dict[str, Vanished]()
+        for keys in self._forgotten_members():  # first, since they may become members meanwhile
+            missing |= self._vanished(keys)
+            yield from self._rest(asked_system=False)
         for mismatches in self._comparison.absent():
             doubtful = [each for each in mismatches if each.link.exists or not self._has_unsent_parent(each)]
             missing |= {each.key: Vanished(each.link.version, each.link.ref) for each in doubtful}
             yield from self._rest(asked_system=False)
         for keys in chain(self._comparison.absent_before_deletion(), self._comparison.absent_without_record()):
-            links = (link for _, link in self._side.states(store, keys))
-            missing |= {key: Vanished(link.version, link.ref) for key, link in zip(keys, links, strict=True)}
+            missing |= self._vanished(keys)
             yield from self._rest(asked_system=False)
         return missing
+
+    def _vanished(self, keys: list[str]) -> dict[str, Vanished]:
+        links = (link for _, link in self._side.states(self._job.pipeline.state, keys))
+        return {key: Vanished(link.version, link.ref) for key, link in zip(keys, links, strict=True)}
+
+    def _forgotten_members(self) -> Iterator[list[str]]:
+        """Yield the keys of the rows that a branch lacks, and that are outside its subset only by outdated records."""
+        pipeline, flow = self._job.pipeline, self._flow
+        if not (self._gap.lacks_base and follows_parents(pipeline, flow.system, flow.entity)):
+            return
+        branch = BranchView(pipeline, self._side.route)
+        for keys in self._comparison.unlisted_records():
+            states = zip(keys, self._side.states(pipeline.state, keys), strict=True)
+            outside = (key for key, (merged, link) in states if isinstance(merged, Outside) and not link.exists)
+            yield list(filter(branch.includes, outside))
 
     def _has_unsent_parent(self, row: Mismatch) -> bool:
         """Return whether a missing row is simply due with its parent, which has come since that table was compared."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.previews import has_nothing_at_stake
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.recovery.belonging import roots_of
 from crdtsync.hub.recovery.cascades import pass_on_cascade
 from crdtsync.hub.recovery.comparing import Comparing
 from crdtsync.hub.recovery.gaps import Gaps
@@ -81,7 +82,16 @@ class RecoveryRound(Round):
 
     def is_early(self) -> bool:
         is_awaiting = self.gaps.awaits_other_answers(self.schedule.side.route) or self._awaits_shop()
-        return super().is_early() or not self._has_calmed_down() or is_awaiting
+        return super().is_early() or not self._has_calmed_down() or is_awaiting or self._awaits_roots()
+
+    def _awaits_roots(self) -> bool:
+        """A branch's rows with the condition's columns say which others it should have, so they are compared first."""
+        if not (self._is_observed and self.gap.lacks_base):
+            return False
+        pipeline, system = self.pipeline, self.schedule.flow.system
+        roots = roots_of(pipeline, system, self.schedule.flow.entity)
+        readers = (flow for flow in pipeline.config.flows_of(system) if flow.inbound and flow.entity in roots)
+        return any(is_observed(pipeline.routes[flow.name], open_gap(pipeline.state, flow.name)) for flow in readers)
 
     def _awaits_shop(self) -> bool:
         """A shop's changes may be forgotten deliveries, so the rows are compared with records that have them."""

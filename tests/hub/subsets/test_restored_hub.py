@@ -258,3 +258,20 @@ def test_a_branchs_answer_reaches_the_rows_that_follow_several_columns_or_a_uniq
     holds(leeds, tables=tables)
     for database in office, york:
         holds(database, "y y-stamp y-prize y-scan", tables=tables)
+
+
+def test_a_branchs_deletion_below_a_row_that_it_has_got_since_the_backup_is_held(chain, cluster):
+    office, leeds, _ = chain.open()
+    office.run(new_customer("cy", 3), *new_sale("c1", "cy"))
+    clock.sleep(2)
+    restore = back_up(chain, cluster)
+    office.run(edit("cy", "branch_id = 1"))
+    holds(leeds, ANN, CY)
+    stop_and_prune(chain, leeds)
+    leeds.run(*(f"DELETE FROM {table} WHERE name LIKE 'c1%'" for table in ("line", "sale")))
+    restore()
+    chain.start()
+    assert await_question(chain)["held"] == {"sale": 1, "line": 2}
+    answer(chain, "leeds")
+    holds(office, ANN, BOB, "cy")
+    holds(leeds, ANN, "cy")
