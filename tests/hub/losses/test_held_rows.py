@@ -318,7 +318,7 @@ def test_an_edited_row_that_has_yet_to_get_its_new_key_is_not_taken_for_a_new_on
     execute(branch, "UPDATE items SET price = 20 WHERE id = '1'")
     branch.lose_log()
     site.time.may_step = lambda task: True
-    assert site.question()["held"] == {"items": 2}
+    assert site.question()["held"] == {"items": 1}  # under its new key, to which its row is yet to move
     assert (site.record("1"), site.record("2")["name"]) == (None, "Lamp")
     site.answer("hub")
     site.until(lambda: rows(branch) == rows(erp))
