@@ -16,6 +16,11 @@ Only a movement's row tells a late movement from a repeated one, so no sum may r
 movements that the count has superseded, and needs no other replica's consent for that. It spares those of the last
 `KEEP` seconds, since a retry that has no time is recognised by its id alone.
 
+While the hub renames a long ledger, it keeps the older movements in registers (`hub/stages/commit/long_ledgers.py`).
+A post finds them there, so it has its usual effect on every node. The id of each register's *carry*, the movement with
+their sum, is the register's key. Its value ends with {id: [amount, time]}. A ledger with carries also has a movement
+of 0 whose id is just their prefix, so that a post to any other ledger needs no scan.
+
 `Total` keeps the sum of the movements up to date, so that reading does not scan them.
 """
 
@@ -33,6 +38,7 @@ from crdtsync.errors import InvalidValue
 from crdtsync.kernels import VALUES, movements_after, rows_remove, values_set
 from crdtsync.rows import times, values
 from crdtsync.rows.amounts import STEP_MAX
+from crdtsync.rows.hub_keys import HUB_SET_ASIDE, hub_row
 from crdtsync.rows.keys import Place, check_name
 from crdtsync.rows.msgpack_ext import AWARE, unpack
 from crdtsync.rows.packed import Row
@@ -45,6 +51,7 @@ from crdtsync.rows.txn import (
     all_siblings,
     arguments_of,
     put_value,
+    rows_below,
     siblings,
     slices_below,
 )
@@ -53,6 +60,8 @@ NAME = "ledger"
 CODE = b"L"
 COUNT_TAIL, MOVEMENT_TAIL = bytes([VALUES]) + b"c", bytes([VALUES]) + b"m"
 SUM_TAIL = bytes([VALUES]) + b"s"  # never stored: the synthetic row in which `Total` sums up the movements
+CARRY_TAIL = MOVEMENT_TAIL + HUB_SET_ASIDE.encode()
+YIELDING = -1  # the revision of a movement that the hub has set aside or put back, which loses to every post
 NEVER = times.SECONDS_MIN * 1_000_000  # earlier than every valid time
 SKEW_MAX = 60_000_000  # a time that is further ahead of a member's clock comes from a wrong clock
 KEEP = 30 * 86_400  # s of movements that a fold spares by default
@@ -157,7 +166,7 @@ def _checked_movement(place: Place, id: Any, amount: Any, at: Any) -> tuple[byte
 def put_movement(txn: Txn, place: Place, rowkey: bytes, amount: int, when: int | None) -> None:
     """Write what `movement_to_post` has returned."""
     image = txn.get(rowkey)
-    stored = None if image is None else _movement_of(image)
+    stored = known_movement(txn, place, rowkey, image)
     if when is None:
         when = _now(txn, place) if stored is None else stored.at
     if stored is None or (stored.at, stored.amount) != (when, amount):
@@ -166,10 +175,26 @@ def put_movement(txn: Txn, place: Place, rowkey: bytes, amount: int, when: int |
         txn.put(rowkey, values_set(image, actor, seq, payload))
 
 
+def known_movement(txn: Txn, place: Place, rowkey: bytes, image: bytes | None) -> Movement | None:
+    """Return the movement in a row with this image, or else the one with its id that the hub has set aside."""
+    if image is not None and (stored := _movement_of(image)):
+        return stored
+    head = place.prefix + CARRY_TAIL
+    if (mark := txn.get(head)) is None or not siblings(mark):
+        return None
+    skip = len(place.prefix + MOVEMENT_TAIL)
+    id = rowkey[skip:]
+    for (carry, _), _ in _with_movements(list(rows_below(txn, head))):
+        packed = hub_row(txn.get, carry[skip:].decode())
+        if id in packed and (found := unpack(packed)[-1].get(id.decode())):  # the search spares most of the unpacking
+            return Movement(YIELDING, found[1], found[0])
+    return None
+
+
 def revise(txn: Txn, place: Place, arguments: list[bytes]) -> None:
     """Change, add or remove a movement if it is stored as expected. Creates no event otherwise.
 
-    It does not raise the revision, and gives a new movement the revision -1, so that a concurrent post wins.
+    It does not raise the revision, and gives a new movement the revision YIELDING, so that a concurrent post wins.
     """
     id, *versions = arguments_of(arguments, "id", "expected", "new")
     rowkey = place.prefix + MOVEMENT_TAIL + check_id(id)
@@ -178,7 +203,7 @@ def revise(txn: Txn, place: Place, arguments: list[bytes]) -> None:
     if expected != (stored and (stored.at, stored.amount)) or new == expected:
         return
     if new is not None:
-        put_value(txn, rowkey, values.encode([-1 if stored is None else stored.revision, *new]))
+        put_value(txn, rowkey, values.encode([YIELDING if stored is None else stored.revision, *new]))
     elif image is not None:
         rows_remove(txn, [(rowkey, image)])
 

@@ -18,6 +18,7 @@ HUB_PREFIX = "~hub/"
 HUB_ENTITIES = HUB_PREFIX + "links/"  # + entity: a register for each that the hub has or had
 HUB_RACES = HUB_PREFIX + "races/"  # see datatypes/races.py
 HUB_CALLS = HUB_PREFIX + "calls/"  # see node/call_notes.py
+HUB_SET_ASIDE = HUB_PREFIX + "set-aside/"  # see datatypes/ledger.py
 HUB_CHECKED_ROW = HUB_PREFIX.encode() + b"checked\0l"  # the entities whose records a write can make invalid
 HUB_FORMAT_ROW = HUB_PREFIX.encode() + b"format\0l"  # a bucket with a hub's records has it
 HUB_RECORD_STATES = (
@@ -29,10 +30,16 @@ HUB_RECORD_STATES = (
 def merged_row_of(get: Callable[[bytes], bytes | None], rowkey: bytes, key_bytes_max: int) -> bytes:
     """Return the key of the row in which the hub has the merged state of the record that a row belongs to."""
     record = rowkey[: rowkey.index(0)].decode()
-    if ENDING.search(record) and (image := get(_register(row_of_whole_name(record)))) is not None:
-        record = values.load(whole).decode() if (whole := row_latest(image)[3]) else record
+    if ENDING.search(record):
+        record = hub_row(get, row_of_whole_name(record)).decode() or record
     entity, key = record.split(":", 1)
     return _register(abbreviated(f"{HUB_PREFIX}e/{entity}/m/{key}", key_bytes_max))
+
+
+def hub_row(get: Callable[[bytes], bytes | None], name: str) -> bytes:
+    """Return a row of the hub's state, still packed. It is empty if there is none."""
+    image = get(_register(name))
+    return values.load(payload) if image is not None and (payload := row_latest(image)[3]) else b""
 
 
 def _register(name: str) -> bytes:

@@ -214,7 +214,7 @@ class DatedWrite:
     def _post(self, txn: Txn, place: Place, arguments: list[bytes]) -> None:
         id, amount = arguments_of(arguments, "id", "amount")
         rowkey = place.prefix + ledger.MOVEMENT_TAIL + ledger.check_id(id)
-        if siblings(txn.get(rowkey)):  # a revision keeps the movement's time
+        if ledger.known_movement(txn, place, rowkey, txn.get(rowkey)):  # a revision keeps the movement's time
             ledger.post(txn, place, [*arguments, values.encode(None)])
             return
         at_us = self._ledger_time(txn, place)

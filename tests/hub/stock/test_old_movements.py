@@ -5,6 +5,7 @@ from itertools import count, product
 
 import pytest
 
+from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.errors import ValueTooLarge
 from crdtsync.handles.batches import Batch
 from crdtsync.hub.runtime.merging import _follow_records
@@ -15,6 +16,8 @@ from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.driven import DrivenHub, hub_file, in_transaction
 from tests.hub.helpers import flow, worker_for
+from tests.web.light.device import Device, op
+from tests.web.serving import served
 
 RETENTION = "\n[hub.retention]\nmovements = '30s'\n"
 SMALL_BATCHES = {"batch_bytes_max": 1 << 16, "value_bytes_max": 1 << 15}
@@ -190,6 +193,7 @@ def test_posts_before_any_batch_of_a_rename_have_their_usual_effect(hub, monkeyp
     assert level(hub) == 10_000 - sales
 
     def post(batch):
+        now = clock.time()
         for ledger in (present_stock(hub), unmoved) if batch == step else ():
             ledger.post("new", -7, at=first + 30)
             ledger.post("sale 0", -1)  # a repeat of one that the count has superseded
@@ -198,12 +202,45 @@ def test_posts_before_any_batch_of_a_rename_have_their_usual_effect(hub, monkeyp
                 ledger.post(f"sale {number + 1}", 0)
                 ledger.post(f"sale {number + 2}", -5, at=first + 20)
                 ledger.post(f"sale {number + 3}", -1, at=first - 50)
+                ledger.post(f"sale {number + 4}", -1, at=now)
 
     with before_batches(hub, post):
         hub.a.read(hub.a.move("K", "M"))
     assert len(unmoved.entries) == sales + 3
     assert (stock(hub, "M").entries, stock(hub).exists, rows_set_aside(hub)) == (unmoved.entries, False, [])
     assert (level(hub, "M"), hub.letters) == (unmoved.value, [])
+
+
+@pytest.mark.parametrize("step", [1, 3, 6, 7, 9, 12])
+def test_posts_on_a_node_that_is_cut_off_during_a_rename_keep_their_times(monkeypatch, step):
+    monkeypatch.setattr(long_ledgers, "STEP", 100)
+    names = ["office", "till"]
+    with clock.made_virtual(seed=1), SimulatedCluster(clock.virtual, names, cluster=SMALL_BATCHES) as cluster:
+        hub, till = DrivenHub(cluster.node("office"), hub_file(ENTITY, a="in")), cluster.node("till")
+        hub.a.read(hub.a.put("K", x=1, n=10_000))
+        first, unmoved = clock.time() + 1, hub.node.ledger("unmoved")
+        clock.sleep(40)
+        for ledger in stock(hub), unmoved:
+            for number in range(501):
+                ledger.post(f"sale {number}", -1, at=first + number / 100)
+            ledger.count(50, at=first + 2)
+
+        def post(batch):
+            if batch == step:
+                clock.until(cluster.is_converged, 10)
+                cluster.partition(["till"])
+                key = "M" if "x" in till.map("item:M") else "K"
+                for ledger, number in product([till.map(f"item:{key}").ledger("n"), till.ledger("unmoved")], range(50)):
+                    ledger.post(f"sale {number * 10}", -1)
+                    ledger.post(f"sale {number * 10 + 1}", -3)
+
+        with before_batches(hub, post):
+            hub.a.read(hub.a.move("K", "M"))
+        cluster.heal()
+        clock.until(cluster.is_converged, 60)
+        hub.merge("K")
+        assert unmoved.value == 50 - 300 - 30 * 2
+        assert (stock(hub, "M").entries, level(hub, "M")) == (unmoved.entries, unmoved.value)
 
 
 @contextmanager
@@ -369,6 +406,27 @@ def test_posts_and_renames_before_an_interrupted_rename_is_finished_count_once(h
     hub.a.read(hub.a.move("M", "N"))
     start_merging(hub)
     assert (level(hub, "N"), len(stock(hub, "N").entries), rows_set_aside(hub)) == (7890, 2003, [])
+
+
+@pytest.mark.parametrize("key", ["K", "M"])
+def test_a_retry_before_an_interrupted_rename_is_finished_changes_nothing(hub, first_sale, key):
+    entries = stock(hub).entries
+    kill(hub, hub.a.move("K", "M"), after_steps=22)
+    stock(hub, key).post("counted", -5)
+    hub.merge(key)
+    assert level(hub, "M") == 8000
+    start_merging(hub)
+    assert stock(hub, "M").entries == entries
+
+
+def test_a_browsers_correction_during_a_rename_keeps_the_time(hub, first_sale):
+    kill(hub, hub.a.move("K", "M"), after_steps=22)
+    device = Device()
+    device.write(op("ledger.post", "item:M", ["counted", -6], field=["n"]), at=int(clock.time() * 1000))
+    with served(hub.node) as api:
+        device.upload(api)
+    start_merging(hub)
+    assert (stock(hub, "M").entries[1]["amount"], level(hub, "M")) == (-6, 8000)
 
 
 def test_a_kill_during_a_deletion_brings_no_movement_back(hub, first_sale):

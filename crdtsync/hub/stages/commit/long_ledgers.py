@@ -6,7 +6,8 @@ between the two.  If that batch is too large, the ledgers are shortened first.
 The older movements of a record are *set aside* in rows of the hub's state.  For each row the ledger gets one movement
 with their sum, its *carry*, which moves with the record.  Afterwards each row is put back into the ledger that has its
 carry.  Each step is one batch that keeps the level and every id, so a restart can finish from any of them.  No step
-overwrites a post, since `revise_movement` yields to posts.
+overwrites a post, since `revise_movement` yields to posts.  A post finds a movement that is set aside through its
+carry, so `datatypes/ledger.py` reads these rows too.
 
 The movements must not go ahead of the record.  After a crash, they would pass for late posts to the new key, and be
 forwarded to the record that had it last.
@@ -17,10 +18,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime
-from typing import TYPE_CHECKING, Any, NamedTuple
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.codec import MICROSECOND
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.records.departures import last_departure, present_key
 from crdtsync.hub.records.work import Work
@@ -31,31 +33,29 @@ from crdtsync.hub.store import state
 if TYPE_CHECKING:
     from crdtsync import Ledger
 
-SET_ASIDE = state.ROOT + "set-aside/"  # + entity/id of the carry: [key, its last departure, a `_Step`]
-CARRY = "~hub-carry-"  # begins the id of a carry
+# + entity/unique id: [key, its last departure, a `_Step`].  The row's name is the id of its carry.
+SET_ASIDE = state.ROOT + "set-aside/"  # as in rows/hub_keys.py, which the hub may not import
+MARK = SET_ASIDE  # the id of a movement of 0, which tells posts that the ledger has carries
+EPOCH = datetime.fromtimestamp(0, UTC)
 STEP = 1000  # movements in one batch
 
 _Entry = dict[str, Any]  # of `Ledger.entries`
 _Movement = tuple[int, datetime]  # its amount and time
-
-
-class _Step(NamedTuple):
-    """The movements behind one carry."""
-
-    began: float  # no later than they have left the ledger
-    movements: dict[str, _Movement]  # by id
+_Step = dict[str, tuple[int, int]]  # the movements behind one carry by id, with their times in microseconds
 
 
 def copy_entries(store: state.State, parts: list[Part]) -> None:
     """Give the entries of the ledgers that `parts` delete to their destinations.  Call it under the store's lock."""
     for part in parts:
         for old, new in _moves(store, [part]):
-            add_entries(new, old.entries if part.is_renamed else _without_repeats(old.entries, new))
+            add_entries(new, old.entries if part.is_renamed else _without_repeats(store, old.entries, new))
 
 
-def _without_repeats(late: list[_Entry], new: Ledger) -> list[_Entry]:
+def _without_repeats(store: state.State, late: list[_Entry], new: Ledger) -> list[_Entry]:
     """A retry under a former key has got the present time there, so it would count again after a stock-take."""
     known = _movements(new.entries) if late else {}
+    for carry in [id for id in known if id.startswith(SET_ASIDE)]:  # after an interruption
+        known = _carried(store.rows.get(carry, [{}])[-1]) | known
     again = ((id, movement, known[id]) for id, movement in _movements(late).items() if id in known)
     repeats = {id for id, (amount, at), (first_amount, first_at) in again if amount == first_amount and at >= first_at}
     return [each for each in late if each.get("id") not in repeats]
@@ -92,7 +92,7 @@ def _pass_on(store: state.State, old: Ledger, new: Ledger) -> None:
     """Move late posts from a former key.  They can have no carry, since `new` may have some of their ids already."""
     for some in chunks(old.entries, STEP):
         with store.bucket.batch():
-            add_entries(new, _without_repeats(some, new))
+            add_entries(new, _without_repeats(store, some, new))
             for id, movement in _movements(some).items():
                 store.bucket.revise_movement(old, id, movement, None)
             require_current_term()
@@ -100,6 +100,10 @@ def _pass_on(store: state.State, old: Ledger, new: Ledger) -> None:
 
 def _movements(entries: list[_Entry]) -> dict[str, _Movement]:
     return {each["id"]: (each["amount"], each["at"]) for each in entries if "id" in each}
+
+
+def _carried(step: _Step) -> dict[str, _Movement]:
+    return {id: (amount, EPOCH + at * MICROSECOND) for id, (amount, at) in step.items()}
 
 
 def _ledgers(store: state.State, entity: str, key: str) -> list[Ledger]:
@@ -113,12 +117,14 @@ def _set_aside(store: state.State, entity: str, key: str, ledger: Ledger, kept: 
     movements = _movements(ledger.entries)
     past = sorted((at, id) for id, (_, at) in movements.items() if at.timestamp() <= now)
     for some in chunks(past[: max(len(past) - kept, 0)], STEP):
-        carry, step = CARRY + store.clock.unique_id(), {id: movements[id] for _, id in some}
-        total = sum(amount for amount, at in step.values() if counted is None or at > counted)
+        carry, leaving = f"{SET_ASIDE}{entity}/{store.clock.unique_id()}", {id: movements[id] for _, id in some}
+        step: _Step = {id: (amount, (at - EPOCH) // MICROSECOND) for id, (amount, at) in leaving.items()}
+        total = sum(amount for amount, at in leaving.values() if counted is None or at > counted)
         with store.bucket.batch():
-            store.rows.put(f"{SET_ASIDE}{entity}/{carry}", [key, since, [now // 1, step]])
+            store.rows.put(carry, [key, since, step])
             ledger.post(carry, total, at=some[-1][0])
-            for id, movement in step.items():
+            ledger.post(MARK, 0, at=some[-1][0])  # no fold removes it and spares a carry
+            for id, movement in leaving.items():
                 store.bucket.revise_movement(ledger, id, movement, None)
             require_current_term()
 
@@ -130,47 +136,23 @@ def put_back(store: state.State, entity: str) -> None:
     """
     prefix, work = f"{SET_ASIDE}{entity}/", Work(store)
     by_key: dict[str, dict[str, _Step]] = defaultdict(dict)
-    for carry, (key, since, step) in store.rows.items(prefix):
-        by_key[present_key(work, entity, key, since)][carry] = _Step(*step)
+    for name, (key, since, step) in store.rows.items(prefix):
+        by_key[present_key(work, entity, key, since)][prefix + name] = step
     for key, steps in by_key.items():
         for ledger in _ledgers(store, entity, key):
-            carries = {id: movement for id, movement in _movements(ledger.entries).items() if id in steps}
-            if carries:
-                _replace_carries(store, ledger, carries, steps)
-        store.rows.delete_all(prefix + carry for carry in steps)
+            _replace_carries(store, ledger, steps)
+        store.rows.delete_all(steps)
 
 
-def _replace_carries(
-    store: state.State, ledger: Ledger, carries: dict[str, _Movement], steps: dict[str, _Step]
-) -> None:
-    """A carry stays, with the amount 0, until its movements have their times.  So a restart still finds its ledger."""
-    for carry, (total, at) in carries.items():
+def _replace_carries(store: state.State, ledger: Ledger, steps: dict[str, _Step]) -> None:
+    present = _movements(ledger.entries)
+    for carry in filter(present.__contains__, steps):
         with store.bucket.batch():
-            for id, movement in steps[carry].movements.items():
+            for id, movement in _carried(steps[carry]).items():
                 store.bucket.revise_movement(ledger, id, None, movement)
-            store.bucket.revise_movement(ledger, carry, (total, at), (0, at))
+            store.bucket.revise_movement(ledger, carry, present[carry], None)
             require_current_term()
-    _restore_times(store, ledger, [steps[carry] for carry in carries])
-    with store.bucket.batch():
-        for carry, (_, at) in carries.items():
-            store.bucket.revise_movement(ledger, carry, (0, at), None)
-        require_current_term()
-
-
-def _restore_times(store: state.State, ledger: Ledger, steps: list[_Step]) -> None:
-    """A post without a time keeps that of its movement.  While that was set aside, it has got the present instead."""
-    while True:  # `revise_movement` leaves out those that are posted yet again
-        present = _movements(ledger.entries)
-        redated = [
-            (id, found, (found[0], at))
-            for step in steps
-            for id, (_, at) in step.movements.items()
-            if (found := present.get(id)) and found[1] != at and found[1].timestamp() >= step.began
-        ]
-        if not redated:
-            return
-        for some in chunks(redated, STEP):
-            with store.bucket.batch():
-                for id, found, restored in some:
-                    store.bucket.revise_movement(ledger, id, found, restored)
-                require_current_term()
+    if MARK in present:
+        with store.bucket.batch():
+            store.bucket.revise_movement(ledger, MARK, present[MARK], None)
+            require_current_term()
