@@ -22,3 +22,29 @@ def test_the_echo_of_two_copies_counts_both_after_the_table_is_renamed(start):
     clock.stall()
     assert rows_of(trial, "SELECT * FROM journal") == [[("a", 1), ("b", 1)]] * 2
     assert not trial.hub.conflicts()
+
+
+@pytest.mark.parametrize(
+    ("write", "expected"),
+    [
+        ("INSERT INTO log VALUES ('c', 3), ('c', 3), ('c', 3)", [("a", 1), ("b", 2), ("c", 3), ("c", 3), ("c", 3)]),
+        ("INSERT INTO log VALUES ('A', 3)", [("A", 3), ("a", 1), ("b", 2)]),
+        ("UPDATE log SET line = 'a' WHERE level = 2", [("a", 1), ("a", 2)]),
+    ],
+)
+def test_a_row_stays_that_only_a_dropped_unique_index_would_have_replaced(start, write, expected):
+    index = "CREATE UNIQUE INDEX once ON log (line COLLATE NOCASE)"
+    trial = start(LOG, index, "INSERT INTO log VALUES ('a', 1), ('b', 2)")
+    trial.source.run("DROP INDEX once")
+    trial.source.run(write)
+    assert rows_of(trial, "SELECT * FROM log") == [expected] * 2
+    assert not trial.hub.conflicts()
+
+
+@pytest.mark.parametrize(("line", "level"), [("a", 1), ("b", 1)])
+def test_a_remaining_unique_index_still_replaces_its_row(start, line, level):
+    indexes = (f"CREATE UNIQUE INDEX one_{name} ON log ({name})" for name in ("line", "level"))
+    trial = start(LOG, *indexes, "INSERT INTO log VALUES ('a', 1), ('b', 2)")
+    trial.source.run("DROP INDEX one_line")
+    trial.source.run(f"REPLACE INTO log VALUES ('{line}', {level})")
+    assert rows_of(trial, "SELECT * FROM log") == [[(line, level), ("b", 2)]] * 2

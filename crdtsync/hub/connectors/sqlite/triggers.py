@@ -10,7 +10,8 @@ rows of the change table with negative numbers.
 
 An update has the new row, the old key, and for each counter the number of its column and its old value.
 
-Of a table without a key, a deletion has the whole row, and an update is a deletion and an insert.
+Of a table without a key, a note or a deletion has the whole row, and an update is a deletion and an insert.  A note
+alone proves no deletion there either: the triggers outlive a dropped index until the hub has renewed them.
 """
 
 from __future__ import annotations
@@ -119,8 +120,8 @@ class Triggers:
         return [deletions, clearing, *notes] if self.keys else [clearing, *notes]
 
     def _note(self, number: int, index: dict[str, str], but_not_itself: str) -> str:
-        equal = (f"{quote(name)} = NEW.{quote(name)} COLLATE {quote(collation)}" for name, collation in index.items())
-        rival = f"FROM {self._table} t WHERE {' AND '.join(equal)}{but_not_itself}"
+        equal = _equal_in(index, [f"NEW.{quote(name)}" for name in index])
+        rival = f"FROM {self._table} t WHERE {equal}{but_not_itself}"
         droppable = dict.fromkeys([*index, *self._droppable(self.keys)]) if self.keys else self._deleted
         columns = (f"t.{quote(name)}" if name in self._permanent else quote(name) for name in self._deleted)
         keys = ", ".join(f"(SELECT {column} {rival})" for column in columns)
@@ -132,18 +133,34 @@ class Triggers:
 
     def _record_replaced(self) -> list[str]:
         noted = [f"note.{slot}" for slot in _slots(self._deleted)]
-        remains = f"SELECT 1 FROM {self._table} t WHERE {same_key(self.keys, noted) if self.keys else 'FALSE'}"
-        if droppable := self._droppable(self.keys):
-            remains = f"SELECT 1 FROM (SELECT {_nulls(droppable)}) WHERE EXISTS ({remains})"
-        source = f" FROM {self._changes} note WHERE note.{self._is_note} AND NOT EXISTS ({remains})"
+        remains = self._has_row(same_key(self.keys, noted), self.keys) if self.keys else self._still_collides(noted)
+        source = f" FROM {self._changes} note WHERE note.{self._is_note} AND NOT {remains}"
         deletions = self._record("delete", self.describe(self._deleted), noted, source)
         return [deletions, f"DELETE FROM {self._changes} WHERE {self._is_note}"]
+
+    def _still_collides(self, noted: list[str]) -> str:
+        """A condition that a row besides the new one has a note's values in the index that the note was made for."""
+        values, cases = dict(zip(self._deleted, noted, strict=True)), []
+        for number, index in enumerate(self._other_indexes):
+            rival = f"{_equal_in(index, [values[name] for name in index])} AND NOT ({self._is_row('NEW')})"
+            cases.append(f"WHEN {self._first_note + number} THEN {self._has_row(rival, index)}")
+        return f"CASE note.seq {' '.join(cases)} END"
+
+    def _has_row(self, condition: str, columns: Iterable[str]) -> str:
+        found = f"EXISTS (SELECT 1 FROM {self._table} t WHERE {condition})"
+        droppable = self._droppable(columns)
+        return f"EXISTS (SELECT 1 FROM (SELECT {_nulls(droppable)}) WHERE {found})" if droppable else found
 
 
 def same_key(columns: Iterable[str], values: Iterable[str]) -> str:
     """A condition that ignores neither case nor padding, and can still use an index that does."""
     pairs = zip(map(quote, columns), values, strict=True)
     return " AND ".join(f"{column} = {value} AND {column} = {value} COLLATE BINARY" for column, value in pairs)
+
+
+def _equal_in(index: dict[str, str], values: list[str]) -> str:
+    pairs = zip(index.items(), values, strict=True)
+    return " AND ".join(f"{quote(name)} = {value} COLLATE {quote(collation)}" for (name, collation), value in pairs)
 
 
 def _slots(values: list[str]) -> list[str]:
