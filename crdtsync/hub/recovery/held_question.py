@@ -26,6 +26,7 @@ from crdtsync.hub.recovery.verdicts import Verdict
 from crdtsync.hub.rules.presence import is_away
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.gate.addresses import awaits_preview
 from crdtsync.hub.stages.merge.rename_requests import RenameRequests
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import allowances
@@ -98,10 +99,9 @@ class HeldQuestion:
 
     def _rename_around(self, entity: str, keys: list[str]) -> None:
         """Call it before the lock is released, so that a row's deletion and its key's next row arrive together."""
-        pipeline = self._pipeline
-        with pipeline.work() as work:
-            if not pipeline.unread_moves.holds_up():
-                self._renames.take_around(work, entity, keys, pipeline.boundaries.unfinished_elsewhere())
+        with self._pipeline.work() as work:
+            if not self._pipeline.unread_moves.holds_up():
+                self._renames.take_around(work, entity, keys, self._pipeline.boundaries.unfinished_elsewhere())
 
     def _entities(self) -> list[str]:
         return [entity for entity, _ in self._rows.items(UNDECIDED)]
@@ -142,7 +142,8 @@ class HeldQuestion:
         return is_observed(route, gap) or (flow.is_keyless and route.two_way and is_unread)
 
     def _is_compared(self, entity: str) -> bool:
-        return not any(map(self._is_being_compared, self._pipeline.config.flows_about(entity)))
+        flows = self._pipeline.config.flows_about(entity)
+        return not any(self._is_being_compared(flow) or awaits_preview(self._store, flow) for flow in flows)
 
     def _decide_all(self) -> Iterator[None]:
         """A row's previews may depend on those of others, so this goes on until none changes."""
@@ -240,8 +241,7 @@ class HeldQuestion:
         return row | {"incident": True, "held": dict(counts)}
 
     def _carry_out_answer(self) -> Iterator[None]:
-        id = self._rows.get(QUESTION)
-        if id is None or self._rows.get(state.OPEN_CONFLICTS + id) is not None:
+        if (id := self._rows.get(QUESTION)) is None or self._rows.get(state.OPEN_CONFLICTS + id) is not None:
             return
         choice, asked = flow_conflicts.winner_of(self._store, id), self._rows.get(state.CLOSED_CONFLICTS + id)
         if self._rows.get(ANSWERING) is None:  # afterwards, a released parent would no longer matter to its children

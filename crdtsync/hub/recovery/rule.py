@@ -13,8 +13,8 @@ The base is lost
 - if the table has gone back in time, or its database lacks the number of a delivery that it has answered;
 - if a load has put rows under local ids, and nothing proves that they are the records of those ids;
 - if the table is two-way, and the gap may hide writes of the hub: those of a lost state, or a delivery without answer;
-- if a two-way table without a key lacks a row after its system has lost its log.  An update looks like a missing row
-  and a new one there, so merging two sides' changes could leave a row in two forms.
+- if a two-way table has got another `key`, or has none and lacks a row after its system has lost its log.  Without a
+  key, an update looks like a missing row and a new one, so merging two sides' changes could leave a row in two forms.
 
 This module decides the rows of such a table.  What a log has shown since the gap needs no decision; see
 `restored_tables.py`.  `decide` uses no clock, likeness or history, and accepts a row if all of these hold:

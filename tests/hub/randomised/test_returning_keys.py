@@ -1,4 +1,4 @@
-"""A table without a key gains a unique index, leaves the hub, is edited, and returns."""
+"""A table gains a unique index, is edited while the hub does not read it, and returns with the same key or another."""
 
 import pytest
 
@@ -10,37 +10,88 @@ __all__ = ["start"]
 pytestmark = pytest.mark.long
 
 BEFORE, AFTER = [("bed", 3), ("desk", 2), ("lamp", 1)], [("bed", 3), ("lamp", None)]
+ROWS = "SELECT name, price FROM item"
 
 
-@pytest.fixture
-def trial(start):
-    """The table is in the file again, which the hub has yet to load."""
+def start_with(start, key, **features):
     trial = start(
         "CREATE TABLE other (name text PRIMARY KEY)",
-        "CREATE TABLE item (name text NOT NULL, price int)",
-        "INSERT INTO item VALUES ('lamp', 1), ('desk', 2), ('bed', 3)",
+        f"CREATE TABLE item (name text NOT NULL {'' if key == '*' else 'UNIQUE'}, code text NOT NULL, price int)",
+        "INSERT INTO item VALUES ('lamp', 'l', 1), ('desk', 'd', 2), ('bed', 'b', 3)",
+        **features,
     )
-    trial.source.run("CREATE UNIQUE INDEX names ON item (name)")
+    trial.source.run("CREATE UNIQUE INDEX codes ON item (code)")
     clock.sleep(10)
+    return trial
+
+
+def edit_rows(site):
+    site.run("DELETE FROM item WHERE name = 'desk'")
+    site.run("UPDATE item SET price = NULL WHERE name = 'lamp'")
+
+
+def remove_edit_and_add(trial):
+    """Afterwards the table is in the file again, which the hub has yet to load."""
     trial.hub.stop()
     code, output = trial.runtime.remove(["--table", "item"])
     assert code == 0, output
     trial.start_hub()
-    trial.source.run("DELETE FROM item WHERE name = 'desk'")
-    trial.source.run("UPDATE item SET price = NULL WHERE name = 'lamp'")
+    edit_rows(trial.source)
     commands.edit_with_init(trial, "--tables", "item")
-    return trial
 
 
-def test_it_keeps_its_former_key_and_the_edits_count(trial):
-    commands.reload(trial)
-    assert (rows_of(trial, "SELECT * FROM item"), trial.hub.conflicts()) == ([AFTER, AFTER], [])
-
-
-def test_the_hub_asks_if_it_returns_with_another_key(trial):
+def reload_with(trial, key):
     document = commands.read_file(trial)
-    document["entities"]["item"]["key"] = "name"
+    document["entities"]["item"]["key"] = key
     commands.write_file(trial, document)
     commands.reload(trial)
-    assert rows_of(trial, "SELECT * FROM item") == [AFTER, BEFORE]
-    assert [each["kind"] for each in trial.hub.conflicts()] == ["changed"] * 2
+
+
+def accept_key(trial, expected):
+    """Answer for one database after the other.  No row changes, and nothing else is asked in between."""
+    for left in (2, 1):
+        assert rows_of(trial, ROWS) == expected
+        questions = trial.hub.conflicts()
+        assert [each["kind"] for each in questions] == ["changed"] * left
+        trial.hub.resolve(questions[0], questions[0]["sides"][0]["system"])
+    assert rows_of(trial, ROWS) == expected
+
+
+def choose(trial, side):
+    (question,) = trial.hub.conflicts()
+    assert question["kind"] == "held"
+    trial.hub.resolve(question, side)
+
+
+def test_it_keeps_its_former_key_and_the_edits_count(start):
+    trial = start_with(start, "*")
+    remove_edit_and_add(trial)
+    commands.reload(trial)
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER, AFTER], [])
+
+
+@pytest.mark.parametrize(("old", "new"), [("*", "code"), ("name", "*"), ("name", "code")])
+def test_the_rows_that_differ_are_held_if_it_returns_with_another_key(start, old, new):
+    trial = start_with(start, old)
+    remove_edit_and_add(trial)
+    reload_with(trial, new)
+    accept_key(trial, [AFTER, BEFORE])
+    choose(trial, "source")
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER, AFTER], [])
+
+
+def test_so_are_those_that_change_while_the_hub_asks_about_the_key(start):
+    trial = start_with(start, "name")
+    reload_with(trial, "code")
+    edit_rows(trial.sites[1])
+    accept_key(trial, [BEFORE, AFTER])
+    choose(trial, "copy")
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER, AFTER], [])
+
+
+def test_equal_rows_need_no_further_question(start):
+    trial = start_with(start, "*")
+    reload_with(trial, "code")
+    accept_key(trial, [BEFORE, BEFORE])
+    edit_rows(trial.source)
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER, AFTER], [])

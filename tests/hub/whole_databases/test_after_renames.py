@@ -146,7 +146,7 @@ def test_a_key_that_gets_another_column_in_the_file_is_a_question_and_loses_no_r
     store = site.running.pipeline.state
     until(lambda: list(views.conflict_log(store, status="open")))
     (question,) = views.conflict_log(store, status="open")
-    assert question["kind"] == "creation"
+    assert question["kind"] == "held"
     actions.resolve(store, question["id"], by="test", reason="edited", side="main", wait=0)
     has(target, "SELECT * FROM item", [(1, 7, 1), (2, 2, 0)])
     ends_well(site)

@@ -28,7 +28,7 @@ class Gatekeeper:
             self._reviews[WITHHELD + table_id(each.route.flow)] = Review(pipeline, each, self._reviews.values())
         unaccepted = [flow.name for flow in self._gaps.unaccepted]
         self._previews = {
-            name: preview.Preview(pipeline.config, self._store, pipeline.routes[name], can_list=name in source.verified)
+            name: preview.Preview(pipeline, pipeline.routes[name], can_list=name in source.verified)
             for name in unaccepted
         }
         lane = "" if self._previews else f"care/{system}"  # a preview reads a whole table in one step

@@ -1,6 +1,9 @@
 """Compares a flow that reads another table or key than before with the store, before it takes anything in.
 
 With a wrong `resource` or `key`, other rows would replace the records, and then the rows of every other system.
+
+With a right one that gives the rows other keys, the links no longer say what a two-way table has had.  A row that it
+lacks may be deleted there, or new elsewhere.  So it has no trusted base, and its rows go by `recovery/rule.py`.
 """
 
 from __future__ import annotations
@@ -15,13 +18,16 @@ from crdtsync.hub.kit.gate_policy import Harm, judge
 from crdtsync.hub.operations.comparison import Comparison
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.spec import STORE, HubConfig
+from crdtsync.hub.recovery.open_gaps import note_gap
+from crdtsync.hub.spec import STORE
+from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.gate import addresses
 from crdtsync.hub.stages.gate.addresses import Address
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 ASKED = state.ROOT + "previews/"  # + flow: [its fingerprint, the conflict that asks about it]
+NEW_KEY = "A table has another `key`, so the hub cannot tell which database has changed a row while it was not read."
 
 
 def compare(
@@ -54,21 +60,25 @@ def compare(
 class Preview:
     """Previews one flow for which `addresses.awaits_preview` is true."""
 
-    def __init__(self, config: HubConfig, store: State, route: Route, *, can_list: bool) -> None:
-        self._store, self._route, self._flow, self._can_list = store, route, route.flow, can_list
-        self._present = [addresses.address_of(flow) for flow in config.flows_of(route.flow.system)]
+    def __init__(self, pipeline: Pipeline, route: Route, *, can_list: bool) -> None:
+        self._store, self._lock = pipeline.state, pipeline.lock
+        self._route, self._flow, self._can_list = route, route.flow, can_list
+        self._present = [addresses.address_of(flow) for flow in pipeline.config.flows_of(route.flow.system)]
 
     def passes(self, connector: Callable[[], Connector], on_step: Callable[[bool], None]) -> bool:
         """Whether the flow may be read now.  Raises Unavailable."""
         store, flow = self._store, self._flow
         fingerprint, conflict = store.rows.get(ASKED + flow.name, ("", ""))
+        former = next((each for each in addresses.former_addresses(store, flow) if each not in self._present), None)
         if fingerprint == self._route.fingerprint:
             if store.rows.get(state.OPEN_CONFLICTS + conflict) is not None:
                 return False
             if flow_conflicts.winner_of(store, conflict):
+                if former is not None and self._loses_base(former):
+                    with self._lock:
+                        note_gap(store, flow.name, "lost", NEW_KEY, lacks_base=True)
                 return True
         lapse(store, flow.name)
-        former = next((each for each in addresses.former_addresses(store, flow) if each not in self._present), None)
         if former is None or not self._can_list:
             return True
         try:
@@ -79,6 +89,10 @@ class Preview:
             return True
         store.rows.put(ASKED + flow.name, [self._route.fingerprint, self._ask(former, effects, verdict.reason)])
         return False
+
+    def _loses_base(self, former: Address) -> bool:
+        is_two_way_table = self._can_list and self._route.two_way and self._route.exact
+        return is_two_way_table and former.key != addresses.address_of(self._flow).key
 
     def _ask(self, former: Address, effects: list[Effect], why: str) -> str:
         flow, rows = self._flow, {each.action: each.rows for each in effects}
@@ -91,6 +105,10 @@ class Preview:
         if len(former.key) < len(flow.key_paths):
             reason += " To use the new key, give the entity a new name too."
             follow = "Read the flow as it is now. The records under the old keys stay, beside the new ones."
+        elif len(former.key) == len(flow.key_paths) and self._loses_base(former):
+            follow = "Read the flow as it is now. The records under the new keys replace those under the old ones."
+        if self._loses_base(former):
+            follow += " Rows on which the two-way databases differ wait for a further question."
         return flow_conflicts.open_conflict(
             self._store, flow, "changed", reason, follow=follow, why=why, effects=effects
         )
