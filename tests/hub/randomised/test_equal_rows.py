@@ -48,3 +48,12 @@ def test_a_remaining_unique_index_still_replaces_its_row(start, line, level):
     trial.source.run("DROP INDEX one_line")
     trial.source.run(f"REPLACE INTO log VALUES ('{line}', {level})")
     assert rows_of(trial, "SELECT * FROM log") == [[(line, level), ("b", 2)]] * 2
+
+
+@pytest.mark.parametrize("table", [LOG, "CREATE TABLE log (line text PRIMARY KEY, level integer)"])
+def test_a_row_goes_that_a_new_unique_index_has_replaced_before_the_triggers_knew_it(start, table):
+    trial = start(table, "INSERT INTO log VALUES ('a', 1), ('b', 2)")
+    trial.source.run("CREATE UNIQUE INDEX once ON log (level)")
+    trial.source.run("REPLACE INTO log VALUES ('c', 1)")
+    assert rows_of(trial, "SELECT * FROM log") == [[("b", 2), ("c", 1)]] * 2
+    assert not trial.hub.conflicts()

@@ -154,7 +154,12 @@ class Installation:
             is_same = triggers.description in found[0].statement
         else:
             is_same = self._digests[table] == _digest(_with_recorded_kinds(triggers, found[0]), triggers.layout)
-        return "" if is_same else ALTERED.format(table)
+        return "" if is_same and not self._has_new_unique_index(table) else ALTERED.format(table)
+
+    def _has_new_unique_index(self, table: str) -> bool:
+        """The triggers miss the rows that REPLACE removes for an index which they do not know."""
+        query = 'SELECT 1 FROM pragma_index_list(?) JOIN sqlite_master m USING (name) WHERE "unique" AND m.rowid > ?'
+        return bool(self._view_place and self._db.rows(query, table, self._view_place))
 
     def _has_moved(self, table: str) -> bool:
         """Triggers stay with a table that is renamed."""
