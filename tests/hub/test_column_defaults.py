@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.catalogue import Column
+from crdtsync.hub.rules.migrations.models import digest_of_fill
 from crdtsync.hub.rules.migrations.values import is_constant_default
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.store.links import assumptions
@@ -90,6 +91,29 @@ def test_what_the_later_migration_has_filled_in_loses_even_if_it_has_dropped_the
         table.migrate(column(), added_at={"y": clock.time()})
     backfill(hub, "ab", a="gold", b="plain")
     assert hub.records["K"]["y"] == "gold"
+
+
+@orders
+@pytest.mark.parametrize("rebuilt", "ab")
+@pytest.mark.parametrize(("a", "b"), [("gold", "plain"), ("plain", "gold")])
+def test_a_rebuilds_fill_also_counts_as_the_default_that_a_server_has_dropped(driven, order, rebuilt, a, b):
+    hub = driven()
+    hub.a.put("K", x=1)
+    hub.sync()
+    for name in "ab":
+        clock.sleep(1)
+        fills = {"y": digest_of_fill("plain")} if name == rebuilt else {}
+        getattr(hub, name).migrate(column(), added_at={"y": clock.time()}, fills=fills)
+    backfill(hub, order, a=a, b=b)
+    assert hub.records["K"]["y"] == "gold"
+
+
+def test_a_fill_that_a_later_update_shows_is_no_edit(driven):
+    hub = driven(rows={"K": {"x": 1}})
+    hub.a.read(hub.a.put("K", y="gold"))
+    hub.b.migrate(column(), added_at={"y": clock.time()}, fills={"y": digest_of_fill("plain")})
+    hub.b.read(hub.b.put("K", x=2, y="plain"))
+    assert hub.records["K"] == {"x": 2, "y": "gold"}
 
 
 @pytest.mark.parametrize(("value", "result"), [("plain", "gold"), ("tin", "tin")])

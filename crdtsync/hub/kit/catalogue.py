@@ -236,7 +236,7 @@ class Catalogue(Protocol):
         return []
 
     def usual_value(self, table: str, column: str) -> Any:
-        """Return the most frequent value of a new column, if several rows have it, as an event has it.  Else None.
+        """Return a new column's most frequent value as an event has it, if several or all rows have it.  Else None.
 
         Override it if the first writes to a new column can be missing from the log.
         """

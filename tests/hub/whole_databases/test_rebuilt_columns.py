@@ -1,12 +1,15 @@
-"""Two SQLite databases get a column by a rebuild, and an application writes it before the table has triggers again."""
+"""Two SQLite databases get a column by a rebuild, and an application writes it before the hub reads its changes."""
 
 import pytest
 
+from crdtsync.hub.operations import actions, views
 from tests.hub.clock import clock
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
 from tests.hub.whole_databases.test_lossy_migrations import ends_well
+from tests.hub.whole_databases.test_lost_columns import KEYED, ROWS, both_keep
 from tests.hub.whole_databases.test_migrations import SQLITE, rebuild
+from tests.hub.whole_databases.test_translated_defaults import PEERS, SIZES, TRANSLATIONS
 
 pytestmark = pytest.mark.long
 
@@ -47,3 +50,80 @@ def test_migrations_that_fill_in_different_values_ask_nothing(site):
     for each in both:
         assert each.run(COLOURS) == [("blue",), ("grey",), ("grey",)]
     ends_well(site)
+
+
+def start_without_size(site, hub, rows=3):
+    for each in site.prepare(SQLITE, TWO_WAY, f"CREATE TABLE item ({COLUMNS})", both_migrate=True):
+        each.run(*SIZES)
+    site.source.run(*(f"INSERT INTO item VALUES ({id}, 'a')" for id in range(1, rows + 1)))
+    site.running = hub(site.file.read_text().partition("\n[[flows]]")[0] + PEERS.replace(', volume = "size"', ""))
+    has(site.target, "SELECT count(*) FROM item", [(rows,)])
+
+
+def add_size(*databases):
+    for each in databases:
+        rebuild(each, "item", f"{KEYED} NOT NULL", "id, name, 7")
+        clock.sleep(10)
+
+
+def map_size(site, hub, translation=""):
+    site.stop()
+    flows = PEERS.replace("map = {", f"{TRANSLATIONS.get(translation, '')}\nmap = {{")
+    site.running = hub(site.file.read_text().partition("\n[[flows]]")[0] + flows)
+
+
+@pytest.mark.parametrize(
+    ("first", "translation"), [("source", ""), ("target", ""), ("source", "codes"), ("target", "cents")]
+)
+def test_a_fill_replaces_no_value_if_the_column_is_mapped_later(site, hub, first, translation):
+    start_without_size(site, hub)
+    add_size(*sorted([site.source, site.target], key=lambda each: each is not getattr(site, first)))
+    site.source.run("UPDATE item SET size = 1 WHERE id = 1")
+    site.target.run("UPDATE item SET size = 2 WHERE id = 2")
+    map_size(site, hub, translation)
+    both_keep(site, [(1, "a", 1), (2, "a", 2), (3, "a", 7)])
+
+
+def test_the_fill_of_a_single_row_replaces_no_value(site, hub):
+    start_without_size(site, hub, rows=1)
+    add_size(site.source, site.target)
+    site.target.run("UPDATE item SET size = 2")
+    map_size(site, hub)
+    both_keep(site, [(1, "a", 2)])
+
+
+def test_a_fill_is_no_edit_if_an_update_of_another_column_shows_it_first(site, hub):
+    start_without_size(site, hub)
+    add_size(site.source, site.target)
+    site.source.run("UPDATE item SET size = 1 WHERE id = 1")
+    clock.sleep(10)
+    site.stop()
+    site.target.run("UPDATE item SET name = 'x' WHERE id = 1")
+    map_size(site, hub)
+    both_keep(site, [(1, "x", 1), (2, "a", 7), (3, "a", 7)])
+
+
+def test_a_fill_is_known_after_its_column_is_renamed(site, hub):
+    start_without_size(site, hub)
+    for each in site.source, site.target:
+        rebuild(each, "item", f"{COLUMNS}, width int NOT NULL", "id, name, 7")
+        clock.sleep(10)
+        each.run("ALTER TABLE item RENAME width TO size")
+        clock.sleep(10)
+    site.target.run("UPDATE item SET size = 2 WHERE id = 2")
+    map_size(site, hub)
+    both_keep(site, [(1, "a", 7), (2, "a", 2), (3, "a", 7)])
+
+
+@pytest.mark.parametrize(("translation", "size"), [("", 1), ("lookup", 7)], ids=["both entered", "a lookup hides it"])
+def test_a_person_chooses_if_neither_value_is_known_to_be_a_fill(site, hub, translation, size):
+    start_without_size(site, hub)
+    add_size(site.source, site.target)
+    site.source.run(f"UPDATE item SET size = {size} WHERE id = 2")
+    site.target.run("UPDATE item SET size = 2 WHERE id = 2")
+    map_size(site, hub, translation)
+    clock.sleep(20)
+    assert [each.run(ROWS)[1][2] for each in (site.source, site.target)] == [size, 2]
+    (conflict,) = views.conflict_log(site.running.pipeline.state, status="open")
+    actions.resolve(site.running.pipeline.state, conflict["id"], by="test", reason="known", side="branch", wait=0)
+    both_keep(site, [(1, "a", 7), (2, "a", 2), (3, "a", 7)])

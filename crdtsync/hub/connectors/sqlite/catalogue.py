@@ -213,7 +213,8 @@ class SQLiteCatalogue(Catalogue):
 
     def usual_value(self, table: str, column: str) -> Any:
         sample = f"SELECT {quote(column)} AS value FROM {quote(table)} LIMIT {SAMPLED_ROWS}"
-        query = f"SELECT value FROM ({sample}) GROUP BY 1 HAVING count(*) > 1 ORDER BY count(*) DESC LIMIT 1"
+        is_usual = f"count(*) > 1 OR count(*) = (SELECT count(*) FROM ({sample}))"
+        query = f"SELECT value FROM ({sample}) GROUP BY 1 HAVING {is_usual} ORDER BY count(*) DESC LIMIT 1"
         with self._database.reading() as db:
             return values.record([column], [db.one(query)], layout_of(db, table).kinds)[column]
 

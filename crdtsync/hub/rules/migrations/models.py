@@ -11,6 +11,7 @@ from msgspec import Struct
 from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.migrations import TableIdentity
+from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -50,8 +51,8 @@ class TableModel(Struct):
 
 
 def digest_of_fill(value: Any) -> str:
-    """The value itself may be personal."""
-    return state.short_digest(repr(value))
+    """The value itself may be personal.  A flow that translates it back may give it another type."""
+    return state.short_digest(key_text(value))
 
 
 def load_models(store: State, system: str) -> dict[str, TableModel]:

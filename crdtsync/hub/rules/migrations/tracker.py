@@ -607,6 +607,7 @@ def _continued(
     renamed = {each.former: each.name for each in changes if each.kind is Kind.COLUMN_RENAMED}
     added_at = {renamed.get(name, name): at for name, at in old.added_at.items()}
     added_at |= {each.name: time for each in changes if each.kind in (Kind.COLUMN_ADDED, Kind.COLUMN_REPLACED)}
+    fills = {renamed.get(name, name): fill for name, fill in old.fills.items()}
     replaced = [*old.replaced_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_REPLACED)]
     returned = [*(renamed.get(name, name) for name in old.returned_columns), *old.dropped_columns]
     outlived = [*old.outlived_columns, *_outlived(old, changes)]
@@ -619,7 +620,7 @@ def _continued(
         dropped_columns=[name for name in dropped if name not in new.columns][-DROPPED_MAX:],
         new_columns=[name for name in added if name in new.columns],
         added_at={name: at for name, at in added_at.items() if name in new.columns},
-        fills={name: fill for name, fill in old.fills.items() if name in new.columns},
+        fills={name: fill for name, fill in fills.items() if name in new.columns},
         returned_columns=[name for name in new.columns if name in returned],
         replaced_columns=[name for name in new.columns if name in replaced],
         outlived_columns=[name for name in outlived if name not in new.columns][-DROPPED_MAX:],

@@ -14,8 +14,11 @@ Two databases may add a column at different times.  What a migration has filled 
 In a row that the hub has inserted, it also loses to a NULL that the original row has in spite of a default.
 
 SQLite logs a new column only once the hub has noticed it.  What the application writes until then is found without a
-time, and still beats another database's default.  Where a rebuild has filled the column in without declaring a default,
-its most frequent value counts as one.
+time, and still beats another database's default.
+
+Where a rebuild has filled a column in without declaring a default, the value that was then most frequent counts as one,
+however late a flow reads the column.  Somebody has entered any other value, but a flow that has left the column out
+cannot tell when.  A person is therefore asked if another database has a different value that is no default.
 """
 
 from __future__ import annotations
@@ -135,9 +138,13 @@ class Defaults:
             column, added_at = _added_column(work, self._flow, name)
             if column is None or added_at == NEVER:
                 continue
-            # A framework may drop the default after it has used it.
-            is_filled = edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at)
             value = value_in_table(work.state, self._flow, column, arrival.event.data)
+            fills, is_undated = self._fills(work, name), edit.time <= INITIAL
+            own_fill = fills.get(self._flow.system)
+            if fills:  # the same migration has probably run in a database that shows no fill
+                is_filled = digest_of_fill(value) in (fills.values() if is_undated else [own_fill])
+            else:  # a framework may drop the default after it has used it
+                is_filled = is_undated and _is_copy(link) and self._had_column_before(work, name, added_at)
             may_be_default = _may_be_default(column, value, link.created_at, arrival.origin.received)
             lacked_triggers = may_be_unlogged and column.dialect == "sqlite"  # while it altered the table
             if may_be_unlogged and may_be_default and self._yields_to_original(work, record, link, name):
@@ -145,10 +152,12 @@ class Defaults:
             elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, edit.value):
                 after = record.merged.time_of(name)
                 corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
-            elif lacked_triggers and edit.time <= INITIAL and self._differs_from_fills(work, name, value):
-                corrections.date_edit(link, name, just_after(record.merged.deleted_at))
             elif is_filled or _is_fill(column, value):
                 mark_as_first_value(record, link, name)
+            elif lacked_triggers and is_undated and fills:
+                corrections.date_edit(link, name, just_after(record.merged.deleted_at))
+            elif own_fill and not lacked_triggers:
+                corrections.mark(link, name, Basis.FOUND, max(edit.time, _time_of_first_value(record)))
 
     def _replaces_default(self, work: Work, record: Record, field: str, value: Any) -> bool:
         """Return whether the record has only the default of a migration or its insert, and the value is another."""
@@ -162,13 +171,15 @@ class Defaults:
             return False  # a rebuild can fill it in without declaring it
         return is_default(work.state, route, column, field, merged.values)
 
-    def _differs_from_fills(self, work: Work, field: str, value: Any) -> bool:
-        """Return whether rebuilds have filled a new column with other values, so that somebody has entered this one."""
-        fills = set[str]()
-        for flow in self._readers.values():
-            if model := model_in(work.cached, flow.system, flow.resource):
-                fills.update(fill for name, fill in model.fills.items() if field in sql.fields_from(flow, [name]))
-        return bool(fills) and digest_of_fill(value) not in fills
+    def _fills(self, work: Work, field: str) -> dict[str, str]:
+        """Return, by system, the digest of the value with which a rebuild has filled a field's column."""
+        fills = {}
+        for system, flow in self._readers.items():
+            model = model_in(work.cached, system, flow.resource)
+            for name, fill in model.fills.items() if model else ():
+                if field in sql.fields_from(flow, [name]):
+                    fills[system] = fill
+        return fills
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL."""
@@ -254,6 +265,10 @@ def _mark_before_migration(work: Work, record: Record, link: Link, name: str, co
 
 
 def mark_as_first_value(record: Record, link: Link, name: str) -> None:
+    corrections.mark(link, name, Basis.DEFAULT, _time_of_first_value(record))
+
+
+def _time_of_first_value(record: Record) -> Time:
     """It follows the nulls, and any deletion of the record, which voids earlier edits."""
     deleted_at = record.merged.deleted_at
-    corrections.mark(link, name, Basis.DEFAULT, INITIAL if deleted_at == NEVER else just_after(deleted_at))
+    return INITIAL if deleted_at == NEVER else just_after(deleted_at)
