@@ -2,12 +2,14 @@
 
 import pytest
 
+from crdtsync.hub.connectors.sql.connector import SqlConnector
+from crdtsync.hub.connectors.sqlite.database import Busy
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.databases import status_of
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
-from tests.hub.whole_databases.test_lossy_migrations import answer, ends_well
+from tests.hub.whole_databases.test_lossy_migrations import answer, ends_well, questions
 from tests.hub.whole_databases.test_lost_columns import ADD, DROP, KEYED, MAPPED, ROWS, both_keep
 from tests.hub.whole_databases.test_migrations import SQLITE
 
@@ -118,6 +120,32 @@ def test_a_table_with_such_a_default_gets_an_index_and_another_name_without_a_qu
     source.run("ALTER TABLE item RENAME TO article", "UPDATE article SET name = 'y' WHERE id = 1")
     has(target, ROWS, [(1, "y", 7), (2, "b", 7)])
     ends_well(site)
+
+
+def test_a_person_is_asked_if_a_flow_cannot_read_the_table_that_has_lost_a_column(site, hub):
+    """A flow with `adapt` still has the table's former name, and no retry would change that."""
+    source, _ = start(site, hub, "codes")
+    source.run("UPDATE item SET size = 1 WHERE id = 2")
+    both_keep(site, [(1, "a", 7), (2, "b", 1)])
+    source.run(DROP, f"{ADD} DEFAULT 7", "ALTER TABLE item RENAME TO article")
+    until(lambda: "size of item has lost its values" in str(questions(site)), 30)
+
+
+def test_a_lock_raises_no_question_while_the_hub_reads_what_a_default_stands_for(site, hub, monkeypatch):
+    source, _ = start(site, hub, "whole row")
+    site.becomes_healthy()
+    look_up, locks = SqlConnector.look_up, [Busy("The database is locked.")]
+
+    def locked_once(*arguments):
+        if locks:
+            raise locks.pop()
+        return look_up(*arguments)
+
+    monkeypatch.setattr(SqlConnector, "look_up", locked_once)
+    source.run("CREATE INDEX names ON item (name)")
+    until(lambda: not locks, 30)
+    source.run("UPDATE item SET name = 'x' WHERE id = 1")
+    both_keep(site, [(1, "x", 7), (2, "b", 7)])
 
 
 @pytest.mark.parametrize("translation", ["codes", "cents", "transform", "lookup"])

@@ -36,6 +36,10 @@ KEY_TAKEN = "The table {table} has another row with that key. Delete that row, o
 KEYLESS_COLUMNS = (ROW, COPIES)  # that the events of a table without a key get
 
 
+class SchemaMismatch(Unavailable):
+    """A flow or a statement does not fit the database's tables.  Unlike an outage, that does not pass by itself."""
+
+
 def quote(name: str) -> str:
     """An identifier."""
     return '"' + name.replace('"', '""') + '"'
@@ -175,7 +179,7 @@ def field_problems(flow: Flow, columns: Collection[str], add_column: Callable[[s
 def require_columns(flow: Flow, columns: Collection[str], also: Iterable[str] = ()) -> None:
     """A missing column would fail every write and hide every edit of its field, so the flow waits for it."""
     for key, name in (*missing_columns(flow, columns), *(("mode", name) for name in also if name not in columns)):
-        raise Unavailable(f"The table {flow.resource} has no column {name!r}. Add it, or correct `{key}`.")
+        raise SchemaMismatch(f"The table {flow.resource} has no column {name!r}. Add it, or correct `{key}`.")
 
 
 def unknown_column(flow: Flow, write: Write, columns: Collection[str]) -> str:

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import SchemaMismatch, quote
 
 Address = tuple[str, str]  # of a table: its schema, which may be empty, and its name
 GENERATED_KEY = "my_row_id"  # the invisible column that MySQL can add to a new table without a primary key
 
 
-class NoTable(Unavailable):
+class NoTable(SchemaMismatch):
     """A flow's resource is not an ordinary table."""
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import SchemaMismatch, quote
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.fence import enter
@@ -296,6 +296,6 @@ class Database:
         try:
             yield
         except sqlite3.Error as error:
-            kinds = {sqlite3.SQLITE_BUSY: Busy, sqlite3.SQLITE_READONLY: ReadOnly}
+            kinds = {sqlite3.SQLITE_BUSY: Busy, sqlite3.SQLITE_READONLY: ReadOnly, sqlite3.SQLITE_ERROR: SchemaMismatch}
             kind = kinds.get(getattr(error, "sqlite_errorcode", 0) & 0xFF, Unavailable)
             raise kind(f"SQLite cannot use {self.file_name}: {error}.") from None

@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Any
 
 from crdtsync.hub.config.adapting import PLACEHOLDER, coded, key_owner, without_holder
-from crdtsync.hub.connector import Connector, Event, Result, Unavailable, Write
+from crdtsync.hub.connector import Connector, Event, Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import LISTED_MAX, NumbersRows
 from crdtsync.hub.kit.batching import chunks
@@ -67,7 +67,7 @@ class AdaptedTable:
     def _described(self, table: str) -> TableDefinition:
         if table not in self._definitions:
             if (found := self._database.catalogue().table(table)) is None:
-                raise Unavailable(f"There is no table {table}. Create it, or correct its name in the file.")
+                raise sql.SchemaMismatch(f"There is no table {table}. Create it, or correct its name in the file.")
             self._definitions[table] = found
         return self._definitions[table]
 

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.config.routes import Route, compile_routes
-from crdtsync.hub.connector import Connector, Unavailable, Write
+from crdtsync.hub.connector import Connector, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.migrations import BlankColumn
@@ -198,12 +198,13 @@ class EmptiedColumns:
 
 
 def _still_has(connector: Connector, flow: Flow, mapper: Mapper, key: str, valued: ValuedRow) -> bool:
-    """Return whether the flow reads the value from the row as it is now.  False if the row cannot be read.
+    """Return whether the flow reads the value from the row as it is now.  False if the flow no longer fits it.
 
     Only the row tells what the default stands for under local ids, or if a transform needs the other fields too.
+    Raises Unavailable in an outage, so that the look is repeated.
     """
     field = valued.field
-    with suppress(Unavailable, NotImplementedError, Invalid, ValueError):
+    with suppress(sql.SchemaMismatch, NotImplementedError, Invalid, ValueError):
         (row,) = connector.look_up(flow, [Write(key, mapper.key_data(key), {}, {})])
         values = (row and mapper.read(row.data)) or {}
         return field in values and same(values[field], mapper.fields.unseal({field: valued.value})[field])
