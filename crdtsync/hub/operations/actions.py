@@ -255,7 +255,7 @@ def _check_flow_conflict(row: Row, side: str) -> None:
 def _check_always(row: Row, side: str) -> None:
     if not row.get("always"):
         raise Rejected(f"Conflict {row['id']} cannot be answered for later cases too.", hint="Leave out `always`.")
-    lasting = [each["system"] for each in row["sides"][: 2 if row["kind"] == "reused" else 1]]
+    lasting = [each["system"] for each in row["sides"] if each.get("can_last", each is row["sides"][0])]
     if side not in lasting:
         names = " or ".join(lasting)
         raise Rejected(f"`always` goes only with the side {names}.", hint="Choose that side, or leave out `always`.")

@@ -43,10 +43,11 @@ def open_parts(store: State, id: str = "") -> list[Row]:
 def choices(parts: list[Row], answer: str) -> Iterator[tuple[Row, Row]]:
     """Yield the parts that an answer decides, each with the side that it chooses there.
 
-    With a system's side, another system's table gets the hub's records.
+    With a system's side, another system's table gets the hub's records.  A side whose name is no system's says
+    so with `is_system`.
     """
-    about_ids = (side["system"] for part in parts if part["kind"] == "reused" for side in part["sides"])
-    is_system = answer not in (SUM, MERGE, *about_ids)
+    others = (side["system"] for part in parts for side in part["sides"] if not side.get("is_system", True))
+    is_system = answer not in (SUM, MERGE, *others)
     for part in parts:
         sides = {side["system"]: side for side in part["sides"]}
         if answer in sides:
@@ -88,7 +89,8 @@ def previewed_parts(store: State, id: str) -> list[Row]:
 
 def _counted(side: Row) -> Row:
     """Return a side with the number of its results in place of them."""
-    return {"system": side["system"], "results": [], "more": len(side.get("results", [side])) + side.get("more", 0)}
+    more = len(side.get("results", [side])) + side.get("more", 0)
+    return {"system": side["system"], "is_system": side.get("is_system", True), "results": [], "more": more}
 
 
 def all_parts(store: State, id: str = "") -> list[Row]:

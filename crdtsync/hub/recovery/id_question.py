@@ -74,6 +74,7 @@ class IdQuestion:
             for id, record in shown.items()
             for name, (old, new) in doubtful[id].compared.differences.items()
         ]
+        row["sides"] = [side | {"is_system": False, "can_last": side["system"] in ALLOWANCES} for side in row["sides"]]
         for side, winner in zip(row["sides"], (flow.system, "hub"), strict=False):
             side["results"] = [flow_conflicts.result(record, name, now, now[winner]) for record, name, now in fields]
         row |= {"incident": True, "always": ALWAYS if is_load else ""}

@@ -337,10 +337,11 @@ def test_an_erasure_reaches_the_preview_of_such_rows(hub, office, branch):
 
 
 def test_an_answer_about_ids_decides_no_other_part_of_an_incident():
-    reused = {"kind": "reused", "key": "", "sides": [{"system": "same"}, {"system": "new"}, {"system": "17"}]}
+    sides = [{"system": name, "is_system": False} for name in ("same", "new", "17")]
+    reused = {"kind": "reused", "key": "", "sides": sides}
     missing = {"kind": "deletions", "flow": "erp.a", "key": "", "sides": [{"system": "erp"}, {"system": "hub"}]}
-    for side in ("same", "new", "17"):
-        assert list(incidents.choices([reused, missing], side)) == [(reused, {"system": side})]
+    for side in sides:
+        assert list(incidents.choices([reused, missing], side["system"])) == [(reused, side)]
     assert list(incidents.choices([reused, missing], "branch")) == [(missing, {"system": "hub"})]
 
 
