@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import product
+from numbers import Number
 from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.config.ids import IdColumns, field_of, match_fields
@@ -16,6 +19,7 @@ from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.store.links.edit import Snapshot
 
 Values = Mapping[str, Any]  # by field
+NUMBER, SERIAL, NAME = 1, 2, 3  # how telling a value is, such as 5, SO-1004 and Ada
 
 
 class Compared(NamedTuple):
@@ -33,8 +37,8 @@ class Proofs:
     """Compares the rows of one table, which have the hub's keys, with their records."""
 
     def __init__(self, route: Route, table: IdColumns, unique_keys: Iterable[Sequence[str]]) -> None:
-        self._mapper, self._references = route.reading, table.references
-        self._match = match_fields(route.mapper.fields.entity)
+        self._mapper, self._references = route.reading, {field_of(table.flow, name) for name in table.references}
+        self._match, self._key = match_fields(route.mapper.fields.entity), key_fields(route)
         keys = ({field_of(table.flow, name): name for name in key if name != table.id} for key in unique_keys)
         self._unique_keys = [key for key in keys if key]  # each has its columns by field
 
@@ -55,21 +59,39 @@ class Proofs:
         if self._match and had.keys() >= {*self._match}:
             return Compared("same" if changed.keys().isdisjoint(self._match) else "other", changed)
         keys = [each for each in self._unique_keys if all(name in had and values[name] is not None for name in each)]
-        names = [each for each in keys if any(self._names_row(column, row[column]) for column in each.values())]
+        names = [each for each in keys if any(self._names_row(name, row[column]) for name, column in each.items())]
         if kept := [each for each in keys if changed.keys().isdisjoint(each)]:
             return Compared("same" if any(each in names for each in kept) else "same number", changed)
         return Compared("other" if names else "unknown", changed)
 
-    def has_moved_row(self, rows: Mapping[str, Values], known: Mapping[str, Values]) -> bool:
-        """Return whether a row has all values, the `match` or a unique key of another record.  Both are by key."""
-        for names in filter(None, ({name for row in rows.values() for name in row}, self._match, *self._unique_keys)):
-            had, has = ({key: repr([*map(each[key].get, names)]) for key in each} for each in (known, rows))
-            if ({*had.values()} - {repr([None] * len(names))}) & {has[key] for key in has if has[key] != had[key]}:
-                return True
-        return False
+    def are_told_apart(self, changed: dict[str, Compared], rows: dict[str, Any], records: Mapping[str, Values]) -> bool:
+        """Return whether the values that each `changed` row has kept fit no other of the `rows` and `records`.
 
-    def _names_row(self, column: str, value: Any) -> bool:
-        return column in self._references or not (isinstance(value, int | str) and SERIAL_NUMBER.fullmatch(str(value)))
+        All are by key.  A row that is proven leaves the choice, with its record.  A number can agree by chance, or be
+        made from the id.  So a row that has got a value of another record needs more telling values than that one.
+        """
+        old = {key: self._mapper.fields.unseal(values) for key, values in records.items()}
+        new = {key: self._mapper.read(row) or {} for key, row in rows.items()}
+        had = {(name, str(value)) for values in old.values() for name, value in values.items() if value is not None}
+        groups: dict[frozenset[str], list[str]] = {}  # the keys, by the fields that their rows have kept
+        for key in changed.keys() & new.keys():
+            (proof, differences), row = changed[key], new[key]
+            weights = {name: self._weight(name, row[name]) for name in (row.keys() & old[key]) - self._key}
+            moved = max((weights[n] for n in weights.keys() & differences if (n, str(row[n])) in had), default=0)
+            bar = NAME if moved and proof == "other" else min(moved, SERIAL)
+            groups.setdefault(frozenset(n for n in weights.keys() - differences if weights[n] > bar), []).append(key)
+        for kept, side in product(sorted(groups, key=lambda kept: (-len(kept), sorted(kept))), (old, new)):
+            counts = Counter({repr(each): repr([*map(each.get, kept)]) for each in side.values()}.values())
+            if any(counts[repr([*map(side.pop(key).get, kept)])] > 1 for key in groups[kept]):
+                return False
+        return True
+
+    def _weight(self, name: str, value: Any) -> int:
+        is_number = isinstance(value, Number) and name not in self._references
+        return NUMBER if is_number else NAME if self._names_row(name, value) else SERIAL
+
+    def _names_row(self, name: str, value: Any) -> bool:
+        return name in self._references or not (isinstance(value, int | str) and SERIAL_NUMBER.fullmatch(str(value)))
 
 
 def unique_keys(connector: Connector, table: IdColumns) -> Sequence[Sequence[str]]:

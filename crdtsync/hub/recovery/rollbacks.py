@@ -17,21 +17,21 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.config.ids import id_columns, match_fields
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
-from crdtsync.hub.operations.comparison import Comparison, Mismatch
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch
+from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.recovery.id_question import IdQuestion
 from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.proofs import Proofs, unique_keys
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs.change_log import Change, Entry
+from crdtsync.hub.store.logs.change_log import Entry
 from crdtsync.hub.store.logs.verifications import Rollback
 from crdtsync.hub.store.state import State
 
@@ -54,11 +54,6 @@ class _Step(NamedTuple):
     new: Any
 
 
-class Finding(NamedTuple):
-    rollback: Rollback
-    newcomers: set[str]  # the keys of the latest records that the load has removed, and that new rows have taken since
-
-
 class LoadedTable:
     """`differing` are its rows that the hub has yet to take, and `missing` the keys of the records that it lacks.
 
@@ -73,13 +68,13 @@ class LoadedTable:
         self._rows: dict[str, dict[str, Any]] = {}  # by key, the stored form of the values that differ
         self._has_had: dict[str, dict[str, bool]] = {}  # by key and field, whether the record has had the row's value
         self._silent: set[str] = set()  # the keys of the rows that say nothing
-        self._known: list[tuple[str, dict[str, Any], Link]] = []  # the other rows that have the keys of records
+        self._differing = [(each.key, each.event.data, each.link) for each in differing if each.event]
         for each in differing:
-            if not gap.has_logged_rows and _was_shown_by_update(each, gap):
-                self._silent.add(each.key)
+            is_updated = not gap.has_logged_rows and each.link.synced >= gap.loaded_at
+            if is_updated and any(one.field in each.link.versions for one in each.differences):
+                self._silent.add(each.key)  # `loaded_rows.py` has left that field out of the update
             elif each.link.known and each.event is not None:
                 self._add(each)
-                self._known += [(each.key, each.event.data, each.link)] if each.link.exists else []
 
     def _add(self, mismatch: Mismatch) -> None:
         key, link = mismatch.key, mismatch.link
@@ -95,10 +90,10 @@ class LoadedTable:
         names = (name for name in values if self._generates_keys or self._side.route.rules.policies.get(name) != "sum")
         self._has_had[key] = {name: name not in row for name in names}
 
-    def judge(self, log: Iterable[Entry]) -> Finding:
-        """`log` has the entity's changes, oldest first."""
+    def judge(self, log: Iterable[Entry]) -> tuple[Rollback, set[str]]:
+        """Also return the keys of removed records that new rows have taken.  `log` is the entity's, oldest first."""
         if not (self._rows or self._missing):
-            return Finding("", set())
+            return "", set()
         steps = deque((step for entry in log for step in self._steps(entry)), STEPS_MAX)
         steps.reverse()
         absent = set(self._comparison.unlisted(list({step.key for step in steps})))
@@ -118,46 +113,43 @@ class LoadedTable:
                 break
             if undone > LEAD * counts["kept"] and (undone > counts["removed"] or not is_mostly_new):
                 rollback = "partial"
-        return Finding(rollback, newcomers)
+        return rollback, newcomers
 
-    def doubt_about_ids(self, job: Job, *, has_missing: bool) -> str:
-        """Return "" unless a row may have another's local id.  `reused_ids.py` sees only the inserts of a log.
+    def doubt_about_ids(self, job: Job, *, is_whole: bool) -> str:
+        """Return "" if the rows prove that they have kept their local ids.  `reused_ids.py` sees only a log's inserts.
 
         A unique serial number is the key of a complete load.  If rows are missing, it may have been given again.
-        A migration replaces a table too, and hides edits that a hold would take for a restore's.  So a replaced table
-        is doubted only if a row has moved to another id.
+        A migration replaces a table and changes rows too, so there the values that it has left alone can be the proof.
         """
-        route, store = self._side.route, job.pipeline.state
+        route, store, gap = self._side.route, job.pipeline.state, self._gap
         table = id_columns(job.pipeline.config, route.flow.system, route.flow.entity).get(route.flow.resource)
-        if not (table and table.id and self._known) or IdQuestion(store, table.flow).is_answered(route):
+        if not (table and table.id and self._differing) or IdQuestion(store, table.flow).is_answered(route):
             return ""
         proofs = Proofs(route, table, unique_keys(job.connector, table))
-        if self._gap.is_replaced and not self._gap.has_logged_rows:
-            rows = {key: proofs.values(key, row, link.known) or {} for key, row, link in self._known}
-            keys = [*rows, *self._missing]
-            known = {key: link.known for key, (_, link) in zip(keys, self._side.states(store, keys), strict=True)}
-            return OTHER_ROWS if proofs.has_moved_row(rows, known) else ""
-        found = (proofs.compare(key, row, link.known, link.pending) for key, row, link in self._known)
-        is_proven = all(each.is_record or (each.proof == "same number" and not has_missing) for each in found)
-        return "" if is_proven else OTHER_ROWS
+        known = ((key, row, link) for key, row, link in self._differing if link.known and link.exists)
+        found = {key: proofs.compare(key, row, link.known, link.pending) for key, row, link in known}
+        enough = ("equal", "same") if self._missing else ("equal", "same", "same number")
+        changed = {key: each for key, each in found.items() if each.proof not in enough}
+        if not (changed and gap.is_replaced) or gap.has_logged_rows:
+            return OTHER_ROWS if changed.keys() - self._silent else ""
+        rows = {k: row for k, row, _ in self._differing if (k in changed or k not in found) and proofs.values(k, row)}
+        rest = (key for key in record_keys(store, route.flow.entity) if key not in found)
+        keys = [*self._missing, *islice(rest, 0 if is_whole else KEYS_AT_ONCE)]  # a sample stands for the other parts
+        records = {key: link.known for key, (_, link) in zip(keys, self._side.states(store, keys), strict=True)}
+        records |= {key: link.known for key, _, link in self._differing if key in changed}
+        return "" if proofs.are_told_apart(changed, rows, records) else OTHER_ROWS
 
     def _steps(self, entry: Entry) -> Iterator[_Step]:
         change = entry.change
         is_own, is_earlier = change.system == self._side.flow.system, entry.committed < self._gap.loaded_at
         start = (change.transaction or change.time, is_own, is_earlier, change.key)
-        if change.kind in ("create", "rename"):
-            yield _Step(*start, EXISTS, False, True)
-        elif change.kind == "delete":
-            yield _Step(*start, EXISTS, True, False)
-        for name, old, new in self._values(change):
-            is_needed = name in self._rows.get(change.key, ())
+        if change.kind in ("create", "rename", "delete"):
+            yield _Step(*start, EXISTS, change.kind == "delete", change.kind != "delete")
+        has_values = change.kind in ("update", "delete") and change.movement is None
+        for name, old in (change.old or {}).items() if has_values else ():  # a field that a migration added has none
+            new, is_needed = (change.new or {}).get(name), name in self._rows.get(change.key, ())
             if change.kind == "update" or is_needed:
                 yield _Step(*start, name, *((old, new) if is_needed else (hash(repr(old)), hash(repr(new)))))
-
-    def _values(self, change: Change) -> Iterator[tuple[str, Any, Any]]:
-        """Yield the name, old value and new value of each field.  One that a migration has added has no old value."""
-        if change.kind in ("update", "delete") and change.movement is None:
-            yield from ((name, old, (change.new or {}).get(name)) for name, old in (change.old or {}).items())
 
     def _moments(self, steps: Iterable[_Step], unseen: set[str]) -> Iterator[Counter[Outcome]]:
         """For the moment before each transaction, the latest first, say what has become of the changes since.
@@ -211,9 +203,3 @@ class LoadedTable:
             elif step.new and step.is_earlier and step.key not in absent:
                 return found
         return set()  # every row differs, so the load has brought them
-
-
-def _was_shown_by_update(mismatch: Mismatch, gap: OpenGap) -> bool:
-    """Return whether `loaded_rows.py` has left a differing field out of an update."""
-    link = mismatch.link
-    return link.synced >= gap.loaded_at and any(each.field in link.versions for each in mismatch.differences)

@@ -155,9 +155,9 @@ class SourceRecovery(SourcePass):
         (self._unknown if may_have_moved else self._missed).append(mismatch)
 
     def _limit_deferred(self) -> None:
-        if self._is_load_unjudged and len(self._missed) > HELD_ROWS_MAX:
+        if self._gap.loaded_at and len(self._missed) > HELD_ROWS_MAX:
             self._judge_load(None)
-        if not self._is_load_unjudged:
+        if not self._gap.loaded_at or len(self._missed) > HELD_ROWS_MAX:
             super()._limit_deferred()
 
     def _use_wait_for_stream(self) -> Steps[None]:
@@ -217,10 +217,11 @@ class SourceRecovery(SourcePass):
 
     def _judge_load(self, missing: list[str] | None) -> None:
         """Call it before any row is taken.  The keys of the `missing` records are known once the listing has ended."""
-        table = LoadedTable(self._job.pipeline.state, self._comparison, self._gap, self._missed, missing or ())
-        rollback, newcomers = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
-        self._is_load_unjudged = False
-        why = WENT_BACK if rollback else table.doubt_about_ids(self._job, has_missing=bool(missing))
+        is_first, self._is_load_unjudged, pipeline = self._is_load_unjudged, False, self._job.pipeline
+        table = LoadedTable(pipeline.state, self._comparison, self._gap, self._missed + self._unknown, missing or ())
+        log = pipeline.change_log.entries(self._flow.entity) if is_first or missing is not None else ()
+        rollback, newcomers = table.judge(log)
+        why = WENT_BACK if rollback else table.doubt_about_ids(self._job, is_whole=is_first and missing is not None)
         offer = self._questions.about_load(rollback or ("partial" if why else ""), missing, self._comparison.read)
         if offer is not None and any(map(self._may_be_reverted, self._missed)):
             rows = (each.event for each in self._missed if each.event and each.key in newcomers)
