@@ -252,11 +252,15 @@ def _check_flow_conflict(row: Row, side: str) -> None:
         )
 
 
+def lasting_sides(row: Row) -> list[str]:
+    """Return the sides that can be chosen with `always`.  Unless they say otherwise, that is only the first."""
+    return [each["system"] for each in row["sides"] if each.get("can_last", each is row["sides"][0])]
+
+
 def _check_always(row: Row, side: str) -> None:
     if not row.get("always"):
         raise Rejected(f"Conflict {row['id']} cannot be answered for later cases too.", hint="Leave out `always`.")
-    lasting = [each["system"] for each in row["sides"] if each.get("can_last", each is row["sides"][0])]
-    if side not in lasting:
+    if side not in (lasting := lasting_sides(row)):
         names = " or ".join(lasting)
         raise Rejected(f"`always` goes only with the side {names}.", hint="Choose that side, or leave out `always`.")
 

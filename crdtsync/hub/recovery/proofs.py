@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import product
 from numbers import Number
 from typing import Any, Literal, NamedTuple
 
@@ -13,6 +12,7 @@ from crdtsync.hub.config.ids import IdColumns, field_of, match_fields
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
@@ -67,24 +67,34 @@ class Proofs:
     def are_told_apart(self, changed: dict[str, Compared], rows: dict[str, Any], records: Mapping[str, Values]) -> bool:
         """Return whether the values that each `changed` row has kept fit no other of the `rows` and `records`.
 
-        All are by key.  A row that is proven leaves the choice, with its record.  A number can agree by chance, or be
-        made from the id.  So a row that has got a value of another record needs more telling values than that one.
+        All are by key.  The rows that have kept most come first, and leave the choice once they are proven.
         """
         old = {key: self._mapper.fields.unseal(values) for key, values in records.items()}
         new = {key: self._mapper.read(row) or {} for key, row in rows.items()}
         had = {(name, str(value)) for values in old.values() for name, value in values.items() if value is not None}
-        groups: dict[frozenset[str], list[str]] = {}  # the keys, by the fields that their rows have kept
-        for key in changed.keys() & new.keys():
-            (proof, differences), row = changed[key], new[key]
-            weights = {name: self._weight(name, row[name]) for name in (row.keys() & old[key]) - self._key}
-            moved = max((weights[n] for n in weights.keys() & differences if (n, str(row[n])) in had), default=0)
-            bar = NAME if moved and proof == "other" else min(moved, SERIAL)
-            groups.setdefault(frozenset(n for n in weights.keys() - differences if weights[n] > bar), []).append(key)
-        for kept, side in product(sorted(groups, key=lambda kept: (-len(kept), sorted(kept))), (old, new)):
-            counts = Counter({repr(each): repr([*map(each.get, kept)]) for each in side.values()}.values())
-            if any(counts[repr([*map(side.pop(key).get, kept)])] > 1 for key in groups[kept]):
-                return False
+        keys = sorted(changed.keys() & new.keys())
+        by_kept = grouped(keys, lambda key: self._telling_fields(changed[key], new[key], old[key], had))
+        for kept in sorted(by_kept, key=lambda kept: (-len(kept), kept)):
+            for side in (old, new):
+                distinct = {repr(each): each for each in side.values()}.values()  # equal rows may change places
+                counts = Counter(_values_in(each, kept) for each in distinct)
+                if any(counts[_values_in(side.pop(key), kept)] > 1 for key in by_kept[kept]):
+                    return False
         return True
+
+    def _telling_fields(
+        self, compared: Compared, row: Values, record: Values, had: set[tuple[str, str]]
+    ) -> tuple[str, ...]:
+        """Return the kept fields that count.  `had` has the names and values of all records.
+
+        A number can agree by chance, or be made from the id.  So a row that has got a value of another record needs
+        more telling values than that one.
+        """
+        weights = {name: self._weight(name, row[name]) for name in (row.keys() & record) - self._key}
+        changed = weights.keys() & compared.differences
+        moved = max((weights[name] for name in changed if (name, str(row[name])) in had), default=0)
+        bar = NAME if moved and compared.proof == "other" else min(moved, SERIAL)
+        return tuple(sorted(name for name in weights.keys() - changed if weights[name] > bar))
 
     def _weight(self, name: str, value: Any) -> int:
         is_number = isinstance(value, Number) and name not in self._references
@@ -92,6 +102,10 @@ class Proofs:
 
     def _names_row(self, name: str, value: Any) -> bool:
         return name in self._references or not (isinstance(value, int | str) and SERIAL_NUMBER.fullmatch(str(value)))
+
+
+def _values_in(row: Values, names: Sequence[str]) -> str:
+    return repr([row.get(name) for name in names])
 
 
 def unique_keys(connector: Connector, table: IdColumns) -> Sequence[Sequence[str]]:

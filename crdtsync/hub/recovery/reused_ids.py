@@ -69,10 +69,7 @@ class ReusedIds:
                 yield Page(gaps=[Gap(NEWCOMERS, "restored")], backlog=Backlog(1))  # so that verification starts again
             self._require_answers(unsearched)
             for table in unsearched:
-                if (opened := open_gap(store, table.reader)) is not None:  # the log has all further newcomers
-                    store.rows.put(_search_key(table), opened.id)
-                    if table.is_written:  # they can come at any time.  Any other table has this note from its gap
-                        store.rows.put(state.WENT_BACK + table.reader, opened.since)
+                _note_search(store, table)
                 IdQuestion(store, table.flow).forget_used_answer()
 
     def _require_answers(self, tables: Iterable[IdColumns]) -> None:
@@ -234,3 +231,11 @@ def _needs_search(store: State, table: IdColumns) -> bool:
     if not table.is_read or (gap := open_gap(store, table.reader)) is None:
         return False
     return "restored" in gap.kinds and "emptied" not in gap.kinds and store.rows.get(_search_key(table)) != gap.id
+
+
+def _note_search(store: State, table: IdColumns) -> None:
+    """Note that the log has all further newcomers, until the table's next gap, and that they can come at any time."""
+    if (gap := open_gap(store, table.reader)) is not None:
+        store.rows.put(_search_key(table), gap.id)
+        if table.is_written:  # any other has this note from its gap
+            store.rows.put(state.WENT_BACK + table.reader, gap.since)

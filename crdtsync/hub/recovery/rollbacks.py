@@ -70,9 +70,8 @@ class LoadedTable:
         self._silent: set[str] = set()  # the keys of the rows that say nothing
         self._differing = [(each.key, each.event.data, each.link) for each in differing if each.event]
         for each in differing:
-            is_updated = not gap.has_logged_rows and each.link.synced >= gap.loaded_at
-            if is_updated and any(one.field in each.link.versions for one in each.differences):
-                self._silent.add(each.key)  # `loaded_rows.py` has left that field out of the update
+            if not gap.has_logged_rows and _was_shown_by_update(each, gap):
+                self._silent.add(each.key)
             elif each.link.known and each.event is not None:
                 self._add(each)
 
@@ -203,3 +202,9 @@ class LoadedTable:
             elif step.new and step.is_earlier and step.key not in absent:
                 return found
         return set()  # every row differs, so the load has brought them
+
+
+def _was_shown_by_update(mismatch: Mismatch, gap: OpenGap) -> bool:
+    """Return whether `loaded_rows.py` has left a differing field out of an update."""
+    link = mismatch.link
+    return link.synced >= gap.loaded_at and any(each.field in link.versions for each in mismatch.differences)

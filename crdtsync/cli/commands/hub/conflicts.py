@@ -147,6 +147,8 @@ def _field_conflict_lines(row: Row) -> list[str]:
 
 def _flow_conflict_lines(row: Row) -> Iterator[str]:
     """What has happened, the rows that wait, and the answers.  No sentence is cut short, as it would be in a table."""
+    from crdtsync.hub.operations import actions
+
     hidden = dict.fromkeys(["cause", "policy", "value", *(["reason"] if row["reason"] == row["cause"] else [])])
     yield from details_of({"partition": None} | row | hidden, DETAILS)
     yield from ("", safe(row["cause"]))
@@ -156,7 +158,7 @@ def _flow_conflict_lines(row: Row) -> Iterator[str]:
         yield from ("", *effect_lines(row["effects"]))
     answers = {f"--side {side['system']}": side["value"] for side in row["sides"]}
     if row["always"]:
-        answers[f"--side {row['sides'][0]['system']} --always"] = row["always"]
+        answers |= {f"--side {side} --always": row["always"] for side in actions.lasting_sides(row)}
     chosen = f"--side {row['winner']}" + " --always" * row["is_always"]
     cells = [[answer, text + " (chosen)" * (answer == chosen)] for answer, text in answers.items()]
     yield from ("", *table(cells, ("answer", "effect")))
