@@ -207,7 +207,8 @@ def test_an_erased_key_leaves_the_branchs_node_too(company, tmp_path, is_two_way
     company.start_office()
     assert "pending" not in {row["status"] for row in actions.forget(company.store, "customer", "c1")[1:]}
     company.has(1, CUSTOMERS, [])
-    until(lambda: not re.search(r"(?<![0-9a-f]{3})c1'", all_rows(company, 1)), 200, every=10)  # an id can end like that
+    key = re.compile(r"(?<![0-9a-f]{3})(?<!\\x)c1'")  # an id can end like that, and so can a packed time, with 0xc1
+    until(lambda: not key.search(all_rows(company, 1)), 200, every=10)
     assert load_published(company.hubs[1].pipeline.state, "customer", ["c1"])[0].erased
 
 
