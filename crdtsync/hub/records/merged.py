@@ -126,6 +126,7 @@ class Provenance(Struct, array_like=True):
     taken: dict[str, dict[str, TakenEdit]] | None = None
     stand_ins: dict[str, StandIn] = {}
     lost: dict[str, Any] = {}
+    former_owners: list[str] | None = None
 
 
 _provenance_of = attrgetter(*Provenance.__struct_fields__)
@@ -157,6 +158,8 @@ class Merged(Published):
     stand_ins: dict[str, StandIn] = {}
     # RULE: by field, the amounts that `values` lack.  After a fork, their row in the store may be another side's.
     lost: dict[str, Any] = {}
+    # RULE: only an erased record that rows of a subset may follow has these.  See `runtime/former_owners.py`.
+    former_owners: list[str] | None = None
 
     @property
     def dropped_fields(self) -> list[str]:
@@ -205,8 +208,10 @@ class Merged(Published):
 
     def pack(self) -> bytes:
         """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
-        provenance = _provenance_of(self) if self.lost else _provenance_of(self)[: -1 if self.stand_ins else -2]
-        if self.taken is None and not (self.stand_ins or self.lost):  # the last fields are rarely used, and left out
+        provenance = _provenance_of(self)
+        unused = 0 if self.former_owners is not None else 1 if self.lost else 2 if self.stand_ins else 3
+        provenance = provenance[: len(provenance) - unused]  # the last fields are rarely used, and left out
+        if self.taken is None and unused == 3:
             provenance = provenance[:-1] if self.moved or self.withdrawn or self.former else provenance[:-4]
         packed = codec.pack(provenance)
         is_shown = self.exists and not self.withdrawn

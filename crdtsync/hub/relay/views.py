@@ -64,6 +64,7 @@ def deleted_record(packed: bytes | None, system: str, link_names: Collection[str
     view = replace(record, mirrored=None, last_settled=None, lost={}, stand_ins=_own_stand_ins(record, system))
     view.store_edits, view.decisions = _existence(record.store_edits), _existence(record.decisions)
     view.taken = record.taken and {name: each for name, each in record.taken.items() if name in link_names}
+    view.former_owners = None
     return packed if view == record else view.pack()
 
 

@@ -11,6 +11,7 @@
 | `merging`         | on the node that merges: follows services' writes, and changed rules        |
 | `link_follower`   | on that node too: merges other nodes' edits, in whole transactions          |
 | `requests`        | on that node too: resolves conflicts and erases records, as operators ask   |
+| `former_owners`   | finds out in whose subsets a record is, before it is erased                 |
 | `key_answers`     | gives a record the key that a person has chosen after a gap                 |
 | `undoing`         | on that node too: carries out the steps of an undo                          |
 | `repeats`         | on that node too: compares the systems' transactions that move counters     |

@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.operations import actions, views
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.recovery import open_gaps
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
@@ -63,6 +64,87 @@ def test_a_row_that_moves_and_loses_its_parent_at_once_leaves(company, monkeypat
         company.start_office()
     company.has(1, SALES, [])
     assert not leaks and company.erp.rows(SALES) == [("x",)]
+
+
+def forget(company, entity="customer", key="c1"):
+    actions.forget(company.store, entity, key, wait=0)
+
+
+def await_erasure(company, entity="customer", key="c1"):
+    until(lambda: load_published(company.store, entity, [key])[0].erased, 60, every=1)
+
+
+@pytest.mark.parametrize(
+    ("statements", "key"), [(MOVE, "c1"), (GIVE, "c2"), (f"{MOVE}; UPDATE sale SET customer = NULL", "c1")]
+)
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_row_leaves_if_its_parent_is_erased_right_after_a_move(company, monkeypatch, statements, key, is_stopped):
+    company, leaks = company(), watch(monkeypatch, "branch1", "private")
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    clock.sleep(5)
+    if is_stopped:
+        company.office.stop()
+    company.erp.run(*statements.split("; "))
+    forget(company, key=key)
+    if is_stopped:
+        company.start_office()
+    await_erasure(company, key=key)
+    company.has(1, SALES, [])
+    assert not leaks and company.erp.rows(SALES) == [("x",)]
+
+
+@pytest.mark.parametrize("branch", [1, 2])
+def test_a_row_whose_parent_is_erased_goes_by_the_parent_of_that(company, monkeypatch, branch):
+    lines = "CREATE TABLE line (code TEXT PRIMARY KEY, sale TEXT REFERENCES sale ON DELETE SET NULL, note TEXT)"
+    company, leaks = company(1, statements=[lines]), watch(monkeypatch, "branch1", "private")
+    company.sell(1, "x")
+    company.tills[1].run("INSERT INTO line VALUES ('l', 'x', '')")
+    company.has(0, "SELECT code FROM line", [("l",)])
+    clock.sleep(5)
+    company.erp.run(f"UPDATE customer SET branch_id = {branch}")
+    forget(company, "sale", "x")
+    company.has(0, SALES, [])
+    company.erp.run("UPDATE line SET note = 'private'")
+    company.has(1, "SELECT sale, note FROM line", [(None, "private")] if branch == 1 else [])
+    assert branch == 1 or not leaks
+
+
+def test_an_erasure_does_not_wait_long_for_a_site_that_may_have_moved_the_parent(company, monkeypatch):
+    company, leaks = company(), watch(monkeypatch, "branch1", "private")
+    company.give_condition(2, "")
+    company.sell(1, "x")
+    company.has(2, SALES, [("x",)])
+    clock.sleep(5)
+    company.cut_off(2)
+    company.tills[2].run(*MOVE.split("; "))
+    forget(company)
+    await_erasure(company)
+    company.cluster.heal()
+    company.has(0, "SELECT note FROM sale", [("private",)])
+    company.has(1, SALES, [])
+    assert not leaks
+
+
+@pytest.mark.parametrize(("condition", "away"), [("branch_id = 2", (1, 2)), ("", ())])
+def test_a_row_stays_and_takes_edits_if_its_erased_parent_was_the_branchs(company, condition, away):
+    company = company()
+    company.give_condition(2, condition)
+    company.sell(1, "x")
+    company.has(0, SALES, [("x",)])
+    clock.sleep(30)
+    company.cut_off(*away)
+    company.erp.run("UPDATE customer SET points = 5", "UPDATE sale SET note = 'paid'")
+    for _ in range(2):  # a person repeats the command to see whether it is done
+        forget(company)
+        await_erasure(company)
+        clock.sleep(5)
+    company.office.stop()
+    company.erp.run(DETACH)
+    company.start_office()
+    clock.sleep(5)
+    company.cluster.heal()
+    company.has(1, "SELECT customer, note FROM sale", [(None, "anonymous")])
 
 
 def test_a_row_leaves_if_its_deleted_parent_was_only_needed_at_the_branch(company, monkeypatch):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.operations import actions
 from tests.hub.helpers import until
 from tests.hub.subsets.chain import ANN, BOB, edit, holds, id_of, names_in, new_customer, new_line, new_sale
 from tests.hub.whole_databases.sites import has
@@ -84,6 +85,18 @@ def test_a_row_whose_parent_is_deleted_stays_only_if_that_has_not_moved_before(c
     office.run(edit("ann", f"branch_id = {branch}"), "UPDATE sale SET name = 'new' WHERE name = 's'")
     office.run("DELETE FROM customer WHERE name = 'ann'")
     chain.start()
+    holds(leeds, "new sx sy" if branch == 1 else "")
+
+
+@long
+@pytest.mark.parametrize("branch", [1, 2])
+def test_a_row_whose_parent_is_erased_stays_only_if_that_has_not_moved_before(chain, branch):
+    office, leeds, _ = chain.open(action="ON DELETE SET NULL")
+    leeds.run(*new_sale("s", "ann"))
+    holds(office, ANN, BOB, "s sx sy")
+    ((key,),) = office.rows("SELECT id FROM customer WHERE name = 'ann'")
+    office.run(edit("ann", f"branch_id = {branch}"), "UPDATE sale SET name = 'new' WHERE name = 's'")
+    actions.forget(chain.store, "customer", str(key), wait=0)
     holds(leeds, "new sx sy" if branch == 1 else "")
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 import msgspec
 
 from crdtsync.hub.records.members import Members, TableRule
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import sites
 from crdtsync.hub.store.state import State
 
@@ -19,6 +20,16 @@ def applied_rules(store: State, system: str, entities: Iterable[str]) -> dict[st
         return msgspec.convert(row, dict[str, TableRule])
     members = Members(store, system)
     return {entity: rule for entity in entities if (rule := members.rule(entity))}
+
+
+def rules_following(config: HubConfig, store: State, entity: str) -> dict[str, dict[str, TableRule]]:
+    """Return by system the rules of the subsets in which some table follows the entity."""
+    divided = (name for name, system in config.systems.items() if system.subset and entity in config.entities)
+    return {
+        system: rules
+        for system, rules in ((name, applied_rules(store, name, config.entities)) for name in divided)
+        if any(parent == entity for rule in rules.values() for _, parent in rule.followed)
+    }
 
 
 def note_applied_rules(store: State, system: str, rules: dict[str, TableRule]) -> None:

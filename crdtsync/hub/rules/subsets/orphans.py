@@ -6,6 +6,9 @@ and another system has given the row a value that the site lacks.
 
 A deleted parent has no values.  It is judged by the site's own row of it, unless another system has since updated a
 field that decides whose it is.  By the time that the site gets the deletion, the graph has drawn its conclusions.
+
+An erased parent has neither values nor links to judge by, so it names the sites whose own it was.  At any other site
+its children leave at once, since nothing would show later that they had moved.
 """
 
 from __future__ import annotations
@@ -27,6 +30,8 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.site_renames import position
 from crdtsync.hub.store.state import State
 
+ANY_CHILD: Name = ("", "")
+
 HeldKeys = Callable[[str], Iterable[str]]  # takes an entity, and returns the keys of the rows that the site was given
 
 
@@ -38,6 +43,7 @@ class _Record:
         self._flows = config.flows_about(self._entity)
         self._merged = read_merged(store.rows.packed(state.merged_prefix(self._entity), [self._key])[0])
         self.is_known, self.exists = bool(self._merged.version), self._merged.exists
+        self.former_owners = self._merged.former_owners
         self.links = self._links_of(site)
 
     def _links_of(self, *systems: str) -> list[Link]:
@@ -101,13 +107,25 @@ class Orphans:
         if any(link.known and not (link.may_exist or link.has_missed_row) for link in record.links):
             return True
         lacks_value = any(value is not None for value in record.lacked_values().values())
-        return lacks_value and self._was_own(name, ()) is False
+        return (lacks_value or self._has_erased_parent(name[0], record)) and self._was_own(name, ()) is False
+
+    def was_own_parent(self, name: Name) -> bool:
+        """Return whether the last state of a row gives the site the rows that follow it."""
+        return bool(self._was_own(name, (ANY_CHILD,)))
+
+    def _has_erased_parent(self, entity: str, child: _Record) -> bool:
+        row = child.last_row()
+        joins = (join for join in self._shape.joins[entity] if self._shape.follows(join) and self._is_by_key(join))
+        parents = ((join.parent, joined_key(values)) for join in joins if (values := join.values_in(row)) is not None)
+        return any(self._record(parent).former_owners is not None for parent in parents)
 
     def _was_own(self, name: Name, children: tuple[Name, ...]) -> bool | None:
         """Return whether the last state of a row was the site's.  None if there has been no such row."""
         record, rule = self._record(name), self._shape.rules[name[0]]
         if not record.is_known or name in children:
             return None
+        if record.former_owners is not None:
+            return self._site in record.former_owners
         was_there = any(link.known and not link.is_removed for link in record.links)
         row = record.last_row() if record.exists else record.row_at_site()
         if not record.exists:
@@ -130,9 +148,12 @@ class Orphans:
         # No row has these values.  Unless the site's own row names them too, they may have been another site's.
         return None if join.values_in(child.row_at_site()) == values else False
 
+    def _is_by_key(self, join: Join) -> bool:
+        return join.referenced in ((KEY,), tuple(key_fields(self._config.flows_about(join.parent))))
+
     def _parent_key(self, join: Join, values: Texts) -> str | None:
         """The graph knows the present rows.  One that is deleted, or has other values now, may still be at the site."""
-        if join.referenced in ((KEY,), tuple(key_fields(self._config.flows_about(join.parent)))):
+        if self._is_by_key(join):
             return joined_key(values)
         if found := self._graph.rows_at(address := self._reader.address(join, values)):
             return found[0][1]

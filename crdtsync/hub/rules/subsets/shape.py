@@ -102,6 +102,12 @@ class Shaper:
         other._condition = condition
         return other
 
+    @property
+    def joins(self) -> dict[str, list[Join]]:
+        """By entity, its references to all tables, whether those are divided or not."""
+        by_child = grouped(self._references.joins, lambda join: join.child)
+        return {entity: by_child.get(entity, []) for entity in self._config.entities}
+
     def _columns_of(self, entity: str) -> dict[str, str]:
         """Return the present name of each field's column."""
         key = self._references.key_fields(entity)

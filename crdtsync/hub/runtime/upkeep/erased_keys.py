@@ -66,7 +66,7 @@ def _hide(pipeline: Pipeline, entity: str, keys: list[str]) -> None:
         for record in due:
             merged = record.merged
             bare = Merged(merged.version, merged.time, erased=merged.erased, deleted_at=merged.deleted_at)
-            bare.winners = merged.winners
+            bare.winners, bare.former_owners = merged.winners, merged.former_owners
             store.bucket.lwwregister(hidden_name(prefix + record.key)).set(bare.pack())
             for each in prefix, *links:
                 store.rows.delete(each + record.key)
