@@ -10,6 +10,7 @@ __all__ = ["start"]
 pytestmark = pytest.mark.long
 
 BEFORE, AFTER = [("bed", 3), ("desk", 2), ("lamp", 1)], [("bed", 3), ("lamp", None)]
+CHANGES = [("*", "code"), ("name", "*"), ("name", "code")]
 ROWS = "SELECT name, price FROM item"
 
 
@@ -40,11 +41,18 @@ def remove_edit_and_add(trial):
     commands.edit_with_init(trial, "--tables", "item")
 
 
-def reload_with(trial, key):
+def reload_with(trial, key, name="item", codes=(0,)):
     document = commands.read_file(trial)
-    document["entities"]["item"]["key"] = key
+    document["entities"][name] = document["entities"].pop("item") | {"key": key}
     commands.write_file(trial, document)
-    commands.reload(trial)
+    return commands.reload(trial, codes=codes)
+
+
+def edit_flows(trial, flows, **settings):
+    document = commands.read_file(trial)
+    for flow in document["flows"][flows]:
+        flow.update(settings)
+    commands.write_file(trial, document)
 
 
 def accept_key(trial, expected):
@@ -70,7 +78,7 @@ def test_it_keeps_its_former_key_and_the_edits_count(start):
     assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER, AFTER], [])
 
 
-@pytest.mark.parametrize(("old", "new"), [("*", "code"), ("name", "*"), ("name", "code")])
+@pytest.mark.parametrize(("old", "new"), CHANGES)
 def test_the_rows_that_differ_are_held_if_it_returns_with_another_key(start, old, new):
     trial = start_with(start, old)
     remove_edit_and_add(trial)
@@ -95,3 +103,32 @@ def test_equal_rows_need_no_further_question(start):
     accept_key(trial, [BEFORE, BEFORE])
     edit_rows(trial.source)
     assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER, AFTER], [])
+
+
+def test_flows_without_verification_hold_the_differing_rows_too(start):
+    trial = start_with(start, "name")
+    remove_edit_and_add(trial)
+    edit_flows(trial, slice(None), verify=False)
+    reload_with(trial, "code")
+    accept_key(trial, [AFTER, BEFORE])
+    choose(trial, "source")
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER, AFTER], [])
+
+
+@pytest.mark.parametrize(("old", "new"), CHANGES)
+@pytest.mark.parametrize("sites", [2, 3], ids=["one-way", "beside a two-way copy"])
+def test_another_key_is_refused_for_a_one_way_copy_and_the_advice_works(start, sites, old, new):
+    trial = start_with(start, old, sites=sites, starts_two_way=sites > 2)
+    edit_flows(trial, slice(-1, None), direction="out")
+    commands.reload(trial)
+    remove_edit_and_add(trial)
+    assert "give the entity a new name" in reload_with(trial, new, codes=(1,)).out
+    reload_with(trial, old)
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER] * sites, [])
+    assert "give the entity a new name" in reload_with(trial, new, codes=(1,)).out
+    reload_with(trial, new, name="article")
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER] * sites, [])
+    trial.source.run("DELETE FROM item WHERE name = 'bed'")
+    trial.source.run("UPDATE item SET price = 5")
+    assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([[("lamp", 5)]] * sites, [])
+    assert trial.hub.strict_status()[0]

@@ -48,7 +48,7 @@ def _entity_and_system(flow: Flow) -> str:
 def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
     """Call it at the start, while the store still has the description of the last one."""
     flows = [route.flow for route in routes.values() if holds_records(route.flow)]
-    earlier = list(filter(holds_records, map(_published, store.rows.get(state.CONFIG, {}).get("flows", ()))))
+    earlier = last_flows(store)
     for old in earlier:
         if old.is_from_release and old.outbound and (claims := Claims(store, old)).survey() is None:
             claims.store_survey(Survey(is_done=True, fingerprint=old.fingerprint))
@@ -61,6 +61,11 @@ def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
                 _note_writer(store, routes[flow.name], now, before)
             if flow.inbound:
                 _follow_renaming(store, flow, [each for each in before if each.inbound])
+
+
+def last_flows(store: State) -> list[_Published]:
+    """Return the flows with records that the hub has last run with."""
+    return list(filter(holds_records, map(_published, store.rows.get(state.CONFIG, {}).get("flows", ()))))
 
 
 def _published(row: dict[str, Any]) -> _Published:
