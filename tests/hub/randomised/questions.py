@@ -6,6 +6,7 @@ Until the answer, the copy must still have the values that are at stake.
 
 import json
 import re
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import product
@@ -119,7 +120,10 @@ class Questions:
         self._had_rows.append((table, self._tags(table)))
 
     def _tags(self, table):
-        return set(self._trial.application.rows.get(table.name, ()))
+        """Count the rows by tag.  Equal rows of a table without a key share one, and may be deleted one by one."""
+        if table.name not in self._trial.application.rows:
+            return Counter()
+        return Counter(row["tag"] for row in self._trial.oracle.read(table, ["tag"]))
 
     def note_dropped_views(self, names):
         if not self._follows_drops():

@@ -6,7 +6,7 @@ import pytest
 
 from tests.hub.clock import clock
 from tests.hub.randomised import dialects
-from tests.hub.randomised.column_types import AMOUNT, INTEGER, TAG, VARCHAR
+from tests.hub.randomised.column_types import AMOUNT, DATE, DATETIME, INTEGER, TAG, VARCHAR
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events import new_types
 from tests.hub.randomised.events.registry import EVENTS
@@ -15,7 +15,7 @@ from tests.hub.randomised.questions import SAVED
 from tests.hub.randomised.retypings import Retyping
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE, Setup
-from tests.hub.randomised.statements import Insert
+from tests.hub.randomised.statements import Delete, Insert
 from tests.hub.randomised.trial import trial_of
 from tests.hub.randomised.verdicts import PATIENCE
 from tests.hub.whole_databases.comparison import columns_of
@@ -74,4 +74,30 @@ def test_values_that_an_update_converts_just_before_their_type_changes_are_saved
         copy = trial.sites[1]
         (saved,) = filter(SAVED.search, columns_of(copy.database))
         assert [copy.run(f"SELECT size FROM {name}") for name in (saved, "item")] == [[("wide",)], [(4,)]]
+        trial.agree()
+
+
+@pytest.mark.parametrize("deleted", ["nothing", "all equal rows", "one equal row"])
+def test_a_table_whose_type_changes_is_saved_only_if_it_has_just_lost_a_row(tmp_path, deleted):
+    """The table is held before the hub reads the DELETE, so the migration may have lost the row."""
+    setup = Setup((SQLITE, SQLITE), is_virtual=True, migrates=True, asks_about_drops=True)
+    with trial_of(Plan(1, setup, ()), tmp_path, None, PATIENCE) as trial:
+        trial._prepare(Dice(1))
+        table = trial.schema["item"] = Table("item")
+        for column in Column("tag", TAG, is_nullable=False), Column("order", AMOUNT), Column("sold", DATE):
+            table.add(column)
+        trial.migrate([dialects.create_table(table, trial.schema, SQLITE, Dice(1))])
+        with trial.application.transaction(trial.source) as transaction:
+            transaction.run(Insert(table, [{"tag": tag} for tag in ("bed", "lamp", "lamp")]))
+        trial.agree()
+        if deleted != "nothing":
+            with trial.application.transaction(trial.source) as transaction:
+                assert transaction.run(Delete(table, ["lamp"], is_one_copy=deleted == "one equal row"))
+        new_types._convert(trial, Dice(1), table, table.columns["sold"], Retyping(DATE, DATETIME))
+        clock.sleep(15)
+        copy = trial.sites[1]
+        saved = filter(SAVED.search, columns_of(copy.database))
+        counts = [copy.run(f"SELECT count(*) FROM {name}") for name in saved]
+        assert counts == ([] if deleted == "nothing" else [[(3,)]])
+        assert trial.questions._may_save_whole() == bool(counts)
         trial.agree()

@@ -82,6 +82,8 @@ def _retype(trial, table, column, type, formula=""):
     column.type = type
     after, declared = column_definition(column, kind), type.declared(kind)
     is_cast = formula or (old, type) in [each[:2] for each in CONVERTED]
+    if not table.rules:  # its rows are known by their values
+        trial.questions.note_new_key(table)
     alter(
         trial,
         table,
