@@ -1,4 +1,8 @@
-"""Works out from the change log where the rows of a table have gone, however often their keys have changed."""
+"""Works out from the change log where the rows of a table have gone, however often their keys have changed.
+
+A copy may already have some of the changes, since the hub stores its place in the log only after it has written them.
+So a key that was free at first may still have a row of the hub's, which has to go before another can move there.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ class RowMoves:
     """Compares a table before some changes with the table after them."""
 
     origins: dict[str, str] = field(default_factory=dict)  # by a row's new key, the one that it had before
-    gone: set[str] = field(default_factory=set)  # the keys of deleted rows, as far as a change of key involves them
+    gone: set[str] = field(default_factory=set)  # the keys whose rows have to go, as far as a move involves them
     arrivals: set[str] = field(default_factory=set)  # the keys that had no row, and have got one from another key
 
     @property
@@ -39,8 +43,9 @@ def row_moves(changes: Iterable[Change]) -> RowMoves:
     last = {key: held[-1][1] for key, held in holders.items() if held}
     kept = {key: origin for key, origin in last.items() if origin is not None and had_row.get(origin)}
     involved |= {origin for held in holders.values() for _, origin in held if origin is not None}
+    reused = {key for key in kept if len(holders[key]) > 1}  # an earlier row has come and gone
     return RowMoves(
         origins={key: origin for key, origin in kept.items() if key != origin},
-        gone={key for key in involved.difference(kept.values()) if had_row.get(key)},
+        gone={key for key in involved.difference(kept.values()) if had_row.get(key) or key in reused},
         arrivals={key for key in involved & last.keys() if not had_row[key]},
     )

@@ -22,6 +22,11 @@ LATER = {
     "a reused key": "DELETE FROM heads WHERE id = 'B'; UPDATE heads SET id = 'B' WHERE id = 'C'",
 }
 SWAPPED = [("A", "b", "own b"), ("B", "a", "own a")]
+ARRIVALS = {
+    "inserted": "INSERT INTO heads VALUES ('Z', 'new')",
+    "inserted and moved": "INSERT INTO heads VALUES ('Y', 'new'); UPDATE heads SET id = 'Z' WHERE id = 'Y'",
+}
+REUSED = [("B", "b", "own b"), ("N", "new", None), ("Z", "a", "own a")]
 
 
 def with_own_column(pair, **options):
@@ -53,6 +58,37 @@ def test_a_row_of_the_copy_under_a_new_key_stays_until_a_person_answers(pair):
     assert rows(pair.copy, "heads") == [("B", "b"), ("Z", "mine")]
     pair.answer("hub")
     pair.agree()
+
+
+@pytest.mark.parametrize("extra", ["", "where = \"code != 'x'\""], ids=["all rows", "a filter"])
+@pytest.mark.parametrize("arrival", ARRIVALS)
+def test_a_new_row_whose_answer_is_lost_makes_way_for_another(pair, arrival, extra):
+    def change_keys_and_lose_answer():
+        pair.run(f"UPDATE heads SET id = 'N' WHERE id = 'Z'; {RENAME}")
+        pair.time.sleep(1)
+        pair.copy.lose_next_response()
+
+    with_own_column(pair, extra=extra)
+    pair.before_next("commit", change_keys_and_lose_answer)
+    pair.run(ARRIVALS[arrival])
+    arrives(pair, REUSED)
+
+
+@pytest.mark.parametrize("direction", ["out", "both"])
+def test_a_copy_that_ceases_to_be_a_mirror_gets_a_key_that_two_rows_have_had(pair, direction):
+    with_own_column(pair)
+    pair.pause("heads")
+    pair.run("DELETE FROM lines")
+    pair.run(ARRIVALS["inserted"])
+    pair.wait(1)
+    pair.run(f"UPDATE heads SET id = 'N' WHERE id = 'Z'; {RENAME}")
+    pair.wait(1)
+    pair.copy.allows_mirror = False
+    sides = ("erp", "in" if direction == "out" else "both"), ("copy", direction)
+    flows = (flow(s, way, f'name = "{s}.{name}"\nkey = ["id"]', name) for s, way in sides for name in TABLES)
+    pair.start("".join(flows), entities='[entities.heads]\nfields = { code = "lww" }\n[entities.lines]\n')
+    pair.resume("heads")
+    arrives(pair, REUSED)
 
 
 def test_a_refused_row_holds_up_no_other(pair):
