@@ -13,6 +13,7 @@ from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.schema import Column, Reference, Table
 from tests.hub.randomised.setups import MARIADB, SQLITE, Setup
 from tests.hub.randomised.trial import trial_of
+from tests.hub.randomised.virtual import hubs
 
 pytestmark = pytest.mark.long
 
@@ -29,6 +30,18 @@ def trial(tmp_path):
         trial.contention.create_tables(Dice(1))
         trial.agree()
         yield trial
+
+
+def test_the_operator_awaits_the_question_of_a_hub_that_has_yet_to_notice_its_restore(trial, monkeypatch):
+    trial.hub.back_up()
+    for site in (trial.source, trial.oracle):
+        site.run(SALE)
+    trial.agree()
+    trial.hub.restore()
+    trial.incidents.begin(is_of_hub=True)
+    monkeypatch.setattr(hubs, "READY_SECONDS_MAX", 0)  # the first look comes before the hub's first step
+    trial.agree()
+    assert "held" in [each["kind"] for each in trial.hub.conflicts("resolved")]
 
 
 def lose_log_after_repeat(trial, statements, unlogged=()):

@@ -28,6 +28,7 @@ from tests.hub.randomised.virtual.runtime import simulation
 from tests.hub.whole_databases.databases import ERRORS, Database, init
 
 LOG_LINES = 40
+NOTICE_SECONDS = 2  # within which a running hub has to notice an incident
 HIDDEN_SECONDS = 20  # of virtual time, for which the same rows may be wrong under a healthy status
 HIDDEN = "Rows are wrong under a healthy status."
 BUG = re.compile(r"Traceback|\w+ at \S+\.py:\d+ in .*")
@@ -189,7 +190,7 @@ class Trial:
             self._await_nothing_wrong()
             self.application.claims.release()
         if self.incidents.open:  # a marker would change what the hub has shown beside its answers
-            self._await_nothing_wrong(remedy=self.incidents.attend)
+            self._await_recovery()
             self.incidents.end()
         self._write_markers()
         self._await_nothing_wrong(remedy=self.questions.attend)
@@ -198,6 +199,14 @@ class Trial:
         self.readers.check()
         self.questions.note_agreement()
         self._agreed_at = clock.monotonic()
+
+    def _await_recovery(self):
+        """An incident may leave all rows equal, and the status is healthy until the hub has looked at the databases."""
+        noticed_by = clock.monotonic() + NOTICE_SECONDS
+        self._await_nothing_wrong(remedy=self.incidents.attend)
+        if clock.monotonic() < noticed_by:
+            clock.sleep(NOTICE_SECONDS)
+            self._await_nothing_wrong(remedy=self.incidents.attend)
 
     def await_markers(self, sites=None):
         """Wait until a further change of each writer has reached all databases, which need not agree otherwise.
