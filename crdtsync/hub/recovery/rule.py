@@ -11,13 +11,16 @@ and changed it back.  If another side has set a different value, which may be th
 The base is lost
 
 - if the table has gone back in time, or its database lacks the number of a delivery that it has answered;
-- if a load has put rows under local ids, and nothing proves that they are the records of those ids;
+- if a load looks like an older dump, or has put rows under local ids and does not show that it has kept those.  That
+  much is a judgement, which `rollbacks.py` and `proofs.py` make from the change log and the rows;
 - if the table is two-way, and the gap may hide writes of the hub: those of a lost state, or a delivery without answer;
-- if a two-way table has got another `key`, or has none and lacks a row after its system has lost its log.  Without a
-  key, an update looks like a missing row and a new one, so merging two sides' changes could leave a row in two forms.
+- if a person has accepted another `key` for a two-way table;
+- if a two-way table without a key lacks a row after its system has lost its log.  An update looks like a missing row
+  and a new one there, so merging two sides' changes could leave a row in two forms.
 
-This module decides the rows of such a table.  What a log has shown since the gap needs no decision; see
-`restored_tables.py`.  `decide` uses no clock, likeness or history, and accepts a row if all of these hold:
+This module decides the rows of a table that has lost its base.  The deletions, new rows and amounts that a log has
+shown since a database's restore need no decision; see `restored_tables.py`.  `decide` uses no clock, likeness or
+history, and accepts a row if all of these hold:
 
 - All sides have the same row, or all lack it.
 - Their counters equal the record's, and have not moved.  Two sales from 100 leave 99 on both sides, and in the record
@@ -56,6 +59,11 @@ class Side(NamedTuple):
     def had(self, name: str) -> Any:
         return self.base.get(name, self.row.get(name))
 
+    @property
+    def has_say(self) -> bool:
+        """A system has none about a row that it has never had, and that may be outside its subset."""
+        return bool(self.row[EXISTS] or self.had(EXISTS) or not self.is_outside)
+
 
 class Change(NamedTuple):
     """A log has shown it since the row was held.  It is an insert with all its values, an update or a deletion."""
@@ -90,15 +98,15 @@ def answer(
 ) -> Snapshot:
     """Return the row that a person's choice gives, with the `later` changes in their order.
 
-    A system that has no say about the row, as it is outside its subset, leaves it to the merge.
-    If the hub knows the bases, the record keeps the edits that it had yet to give to the chosen system.
+    If the hub knows the bases, the record gets the chosen system's differences, and keeps the edits that this has yet
+    to get.  Otherwise it gets that system's whole row.  A system without a say leaves the row to the merge.
     """
     chosen = [side for side in sides if side.system == choice]
     if choice == HUB:
         row = dict(record)
     elif chosen and all(side.knows_base for side in sides):
         row = _merged(record, [chosen[0]._replace(undone=(), is_outside=False)], counters)
-    elif chosen and (chosen[0].row[EXISTS] or chosen[0].had(EXISTS) or not chosen[0].is_outside):
+    elif chosen and chosen[0].has_say:
         row = _merged(record, sides, counters) | record | chosen[0].row
     else:
         row = _merged(record, sides, counters)
