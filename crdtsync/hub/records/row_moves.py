@@ -2,13 +2,15 @@
 
 A copy may already have some of the changes, since the hub stores its place in the log only after it has written them.
 So a key that was free at first may still have a row of the hub's, which has to go before another can move there.
+It may just as well have a row of the copy's own, and only the row's values tell the two apart.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import Any
 
 from crdtsync.hub.store.logs.change_log import Change
 
@@ -18,8 +20,9 @@ class RowMoves:
     """Compares a table before some changes with the table after them."""
 
     origins: dict[str, str] = field(default_factory=dict)  # by a row's new key, the one that it had before
-    gone: set[str] = field(default_factory=set)  # the keys whose rows have to go, as far as a move involves them
+    gone: set[str] = field(default_factory=set)  # the keys of deleted rows, as far as a change of key involves them
     arrivals: set[str] = field(default_factory=set)  # the keys that had no row, and have got one from another key
+    reused: set[str] = field(default_factory=set)  # the arrivals at which an earlier row has come and gone
 
     @property
     def keys(self) -> set[str]:
@@ -43,9 +46,26 @@ def row_moves(changes: Iterable[Change]) -> RowMoves:
     last = {key: held[-1][1] for key, held in holders.items() if held}
     kept = {key: origin for key, origin in last.items() if origin is not None and had_row.get(origin)}
     involved |= {origin for held in holders.values() for _, origin in held if origin is not None}
-    reused = {key for key in kept if len(holders[key]) > 1}  # an earlier row has come and gone
     return RowMoves(
         origins={key: origin for key, origin in kept.items() if key != origin},
-        gone={key for key in involved.difference(kept.values()) if had_row.get(key) or key in reused},
+        gone={key for key in involved.difference(kept.values()) if had_row.get(key)},
         arrivals={key for key in involved & last.keys() if not had_row[key]},
+        reused={key for key in kept if not had_row[key] and len(holders[key]) > 1},
     )
+
+
+def logged_rows(changes: Iterable[Change]) -> Iterator[tuple[Change, dict[str, Any]]]:
+    """Yield each change with all the values that its key's row had after it, as far as these changes show them."""
+    rows: dict[str, dict[str, Any] | None] = {}
+    for change in changes:
+        before = rows.get(change.key)
+        if change.kind == "create":
+            rows[change.key] = change.new
+        elif change.kind == "rename":
+            rows[change.key] = change.values
+        elif change.kind == "update":
+            rows[change.key] = None if before is None or change.new is None else before | change.new
+        else:
+            continue
+        if (row := rows[change.key]) is not None:
+            yield change, row

@@ -24,6 +24,7 @@ LATER = {
 SWAPPED = [("A", "b", "own b"), ("B", "a", "own a")]
 ARRIVALS = {
     "inserted": "INSERT INTO heads VALUES ('Z', 'new')",
+    "inserted and changed": "INSERT INTO heads VALUES ('Z', 'old'); UPDATE heads SET code = 'new' WHERE id = 'Z'",
     "inserted and moved": "INSERT INTO heads VALUES ('Y', 'new'); UPDATE heads SET id = 'Z' WHERE id = 'Y'",
 }
 REUSED = [("B", "b", "own b"), ("N", "new", None), ("Z", "a", "own a")]
@@ -60,6 +61,19 @@ def test_a_row_of_the_copy_under_a_new_key_stays_until_a_person_answers(pair):
     pair.agree()
 
 
+@pytest.mark.parametrize(("own", "new"), [("mine", "'new'"), (None, "'new'"), ("mine", "NULL")])
+def test_a_row_of_the_copy_under_a_reused_key_stays_until_a_person_answers(pair, own, new):
+    pair.connect(TABLES | {"heads": "id text PRIMARY KEY, code text, size integer DEFAULT 1"}, "", two_way=False)
+    pair.run("INSERT INTO heads VALUES ('A', 'a', 2)")
+    pair.agree()
+    pair.run(f"INSERT INTO heads (id, code) VALUES ('Z', {repr(own) if own else 'NULL'})", pair.copy)
+    pair.run(f"INSERT INTO heads (id, code) VALUES ('Z', {new}); UPDATE heads SET id = 'N' WHERE id = 'Z'; {RENAME}")
+    pair.question()
+    assert ("Z", own, 1) in rows(pair.copy, "heads")
+    pair.answer("hub")
+    pair.agree()
+
+
 @pytest.mark.parametrize("extra", ["", "where = \"code != 'x'\""], ids=["all rows", "a filter"])
 @pytest.mark.parametrize("arrival", ARRIVALS)
 def test_a_new_row_whose_answer_is_lost_makes_way_for_another(pair, arrival, extra):
@@ -72,6 +86,21 @@ def test_a_new_row_whose_answer_is_lost_makes_way_for_another(pair, arrival, ext
     pair.before_next("commit", change_keys_and_lose_answer)
     pair.run(ARRIVALS[arrival])
     arrives(pair, REUSED)
+
+
+def test_a_copy_that_ceases_to_be_a_mirror_keeps_its_own_row_under_a_reused_key(pair):
+    pair.connect(TABLES, "INSERT INTO heads VALUES ('A', 'a')", two_way=False)
+    pair.pause("heads")
+    pair.run("INSERT INTO heads VALUES ('Z', 'mine')", pair.copy)
+    pair.run(f"{ARRIVALS['inserted']}; UPDATE heads SET id = 'N' WHERE id = 'Z'; {RENAME}")
+    pair.wait(1)
+    pair.copy.allows_mirror = False
+    sides = ("erp", "in"), ("copy", "out")
+    flows = (flow(s, way, f'name = "{s}.{name}"\nkey = ["id"]', name) for s, way in sides for name in TABLES)
+    pair.start("".join(flows), entities="[entities.heads]\n[entities.lines]\n")
+    pair.resume("heads")
+    pair.until(lambda: pair.refused() == ["heads:Z"])
+    assert ("Z", "mine") in rows(pair.copy, "heads")
 
 
 @pytest.mark.parametrize("direction", ["out", "both"])

@@ -138,6 +138,19 @@ class Gate:
         is_repair = self._cause(item, "event") == "repair" and not _is_answer(item.write)
         return is_repair and (claim is None or claim.status != "allowed")
 
+    def already_written(self, connector: Connector, writes: Sequence[Write]) -> set[str]:
+        """Return the keys whose rows are as one of the writes would leave them.  Raises Unavailable."""
+        by_key = {write.key: write for write in writes}
+        rows = dict(zip(by_key, _look_up(connector, self._route, list(by_key.values())), strict=True))
+        classes, found = StorageClasses(connector, self._flow), set()
+        for write in writes:
+            if (row := rows[write.key]) is None:
+                continue
+            lacks_value = any(old is None and new is not None for _, old, new in self._values(row.data, write.changed))
+            if not (lacks_value or self._difference(write, row, classes)):
+                found.add(write.key)
+        return found
+
     # -- before the write
 
     def _decisions(self, connector: Connector, items: list[Item]) -> _Decisions | None:

@@ -466,6 +466,11 @@ class Delivery:
         with self._sending():
             return self.writer.rewrite(items) if items else []
 
+    def already_written(self, writes: Sequence[Write]) -> set[str]:
+        """Return the keys whose rows are as one of the writes would leave them.  Raises FlowUnavailable."""
+        with self._blamed():
+            return self.gate.already_written(self.worker.connector, writes)
+
     def writes_for(self, items: list[Item]) -> list[Write] | None:
         """Prepare items that are sent together with those of other flows.  Raises like `send`."""
         with self._sending():

@@ -16,10 +16,12 @@ from itertools import filterfalse
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.records.claims import FOREIGN, Claims
-from crdtsync.hub.records.row_moves import RowMoves, row_moves
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.row_moves import RowMoves, logged_rows, row_moves
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due
+from crdtsync.hub.stages.outbound.items import item_for
 from crdtsync.hub.stages.outbound.mirror.switching import mark_after, mirrored_since, placed_moves
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.store.logs.cursors import UnreadPage
@@ -55,7 +57,7 @@ class Moves:
         moves = row_moves(change for each in pages for change in each.page.changes()[each.start :])
         may_have = self._planner.may_have
         origins = {key: origin for key, origin in moves.origins.items() if may_have(origin)}
-        return RowMoves(origins, set(filter(may_have, moves.gone)), moves.arrivals)
+        return RowMoves(origins, set(filter(may_have, moves.gone)), moves.arrivals, moves.reused)
 
     def make_due(self, due: Due) -> None:
         """Call it before the records are planned."""
@@ -80,7 +82,7 @@ class Moves:
 
     def _move(self, moves: RowMoves, part: Part) -> None:
         items = {item.write.key: item for item in part.items}
-        self._delete(sorted(moves.gone), items)
+        self._delete(sorted(moves.gone | self._written_earlier(moves.reused)), items)
         moving = [self._item(key, origin) for key, origin in moves.origins.items()]
         moving = [item for item in moving if not item.error]
         results = dict(zip([item.write.key for item in moving], self._delivery.rewrite(moving), strict=True))
@@ -96,6 +98,20 @@ class Moves:
         for key in set(moved.values()).difference(moved).intersection(items):
             if items[key].write.deleted:  # the table may take the old key for the same as the new one
                 part.results[key] = Result()
+
+    def _written_earlier(self, keys: set[str]) -> set[str]:
+        """Return the keys whose rows have values that the log shows for them.  Any other row may be the copy's own."""
+        if not (keys := set(filter(self._planner.may_have, keys))):
+            return set()
+        mapper, writes = self._delivery.route.mapper, []
+        changes = (change for each in self._pages for change in each.page.changes_of(keys, each.start))
+        for change, values in logged_rows(changes):
+            selected = mapper.select(values)
+            item = item_for(mapper, change.key, Published(change.version, values=values), selected, selected)
+            if item is not None and not item.error:
+                item.write.only_new = True  # so a time that the copy has stamped on the row is no difference
+                writes.append(item.write)
+        return self._delivery.already_written(writes)
 
     def _delete(self, keys: list[str], planned: dict[str, Item]) -> None:
         """Delete rows.  The gate dates each deletion by its version, so it borrows that of the key's planned write."""
