@@ -125,9 +125,7 @@ class ReusedIds:
     def pair_newcomers(self, table: IdColumns, pairs: Pairs, page: Page, translated: list[Event]) -> bool:
         """Return whether a page of the log had a newcomer.  Raises Unavailable if a person has to say that."""
         store, entity = self._store, table.flow.entity
-        kinds = _setbacks(table, page.gaps)
-        if gap := open_gap(store, table.reader):  # those since the table was last verified
-            kinds |= {*gap.kinds} & {"restored", "emptied"} | {*["replaced"] * gap.is_replaced}
+        kinds = _setbacks(table, page.gaps) | _open_setbacks(store, table)
         if pairs.table is None or not (kinds or store.rows.get(state.WENT_BACK + table.reader)):
             return False
         work, route, is_load = Work(store), self._routes[table.flow.name], bool(kinds - {"restored"})
@@ -175,6 +173,12 @@ def _setbacks(table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
     """Return which of `restored`, `emptied` and `replaced` some gaps say of a table."""
     own = [gap for gap in gaps if gap.resource in ("", table.flow.resource)]
     return {gap.kind for gap in own} & {"restored", "emptied"} | {"replaced" for gap in own if gap.is_replaced}
+
+
+def _open_setbacks(store: State, table: IdColumns) -> set[str]:
+    """Return which of them has happened to a table since it was last verified."""
+    gap = open_gap(store, table.reader)
+    return {*gap.kinds} & {"restored", "emptied"} | {*["replaced"] * gap.is_replaced} if gap else set()
 
 
 def has_lost_row(link: Link) -> bool:
@@ -228,9 +232,10 @@ def _search_key(table: IdColumns) -> str:
 
 def _needs_search(store: State, table: IdColumns) -> bool:
     """Return whether a table may have unlogged newcomers.  A second search would take unread edits for new rows."""
-    if not table.is_read or (gap := open_gap(store, table.reader)) is None:
+    if not table.is_read or _open_setbacks(store, table) - {"replaced"} != {"restored"}:
         return False
-    return "restored" in gap.kinds and "emptied" not in gap.kinds and store.rows.get(_search_key(table)) != gap.id
+    gap = open_gap(store, table.reader)
+    return gap is not None and store.rows.get(_search_key(table)) != gap.id
 
 
 def _note_search(store: State, table: IdColumns) -> None:
