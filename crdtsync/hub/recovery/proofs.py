@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from numbers import Number
@@ -12,14 +11,14 @@ from crdtsync.hub.config.ids import IdColumns, field_of, match_fields
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.rules.ids.digests import SERIAL_NUMBER
 from crdtsync.hub.store.links.edit import Snapshot
 
 Values = Mapping[str, Any]  # by field
-NUMBER, SERIAL, NAME = 1, 2, 3  # how telling a value is, such as 5, SO-1004 and Ada
+Table = Mapping[str, Values]  # by key
+Kind = Literal["number", "serial", "name"]  # such as 5, SO-1004 and Ada
 
 
 class Compared(NamedTuple):
@@ -31,6 +30,24 @@ class Compared(NamedTuple):
     @property
     def is_record(self) -> bool:
         return self.proof in ("equal", "same")
+
+
+class _Column(NamedTuple):
+    """What has become of one field in a table that has replaced another."""
+
+    kind: Kind
+    variety: int  # how many different values the records have
+    is_key: bool  # it is in `match`, or a name in a unique key
+    is_kept: bool  # its values have stayed under their ids, and a renumbering would have shown in them
+    has_moved: bool  # a value has left one id and come to another
+
+    def outweighs(self, moved: _Column) -> bool:
+        """Edits seem to move values too, as `price + 1` does.  But a kept number or serial may be made from the id."""
+        if moved.is_key:
+            return False
+        if moved.kind == "number":
+            return self.kind != "number"
+        return self.kind == "name" and self.variety >= moved.variety
 
 
 class Proofs:
@@ -64,48 +81,52 @@ class Proofs:
             return Compared("same" if any(each in names for each in kept) else "same number", changed)
         return Compared("other" if names else "unknown", changed)
 
-    def are_told_apart(self, changed: dict[str, Compared], rows: dict[str, Any], records: Mapping[str, Values]) -> bool:
-        """Return whether the values that each `changed` row has kept fit no other of the `rows` and `records`.
+    def has_kept_ids(
+        self, compared: Mapping[str, Compared], rows: Mapping[str, Any], records: Table, *, is_whole: bool
+    ) -> bool:
+        """Return whether a table has a kept column that outweighs every column in which a value has moved.
 
-        All are by key.  The rows that have kept most come first, and leave the choice once they are proven.
+        All are by key.  `compared` has the keys with both a row and a record, and `rows` may leave out equal ones.
         """
         old = {key: self._mapper.fields.unseal(values) for key, values in records.items()}
         new = {key: self._mapper.read(row) or {} for key, row in rows.items()}
-        had = {(name, str(value)) for values in old.values() for name, value in values.items() if value is not None}
-        keys = sorted(changed.keys() & new.keys())
-        by_kept = grouped(keys, lambda key: self._telling_fields(changed[key], new[key], old[key], had))
-        for kept in sorted(by_kept, key=lambda kept: (-len(kept), kept)):
-            for side in (old, new):
-                distinct = {repr(each): each for each in side.values()}.values()  # equal rows may change places
-                counts = Counter(_values_in(each, kept) for each in distinct)
-                if any(counts[_values_in(side.pop(key), kept)] > 1 for key in by_kept[kept]):
-                    return False
-        return True
+        names = {name for values in old.values() for name in values} & {name for row in new.values() for name in row}
+        columns = [self._column(name, compared, old, new, is_whole=is_whole) for name in names - self._key]
+        moved = [each for each in columns if each.has_moved]
+        return any(each.is_kept and all(map(each.outweighs, moved)) for each in columns)
 
-    def _telling_fields(
-        self, compared: Compared, row: Values, record: Values, had: set[tuple[str, str]]
-    ) -> tuple[str, ...]:
-        """Return the kept fields that count.  `had` has the names and values of all records.
+    def _column(
+        self, name: str, compared: Mapping[str, Compared], old: Table, new: Table, *, is_whole: bool
+    ) -> _Column:
+        before, after = _texts(old, name), _texts(new, name)
+        changed = {key for key in compared if name in compared[key].differences}
+        kept = [before[key] for key in compared.keys() - changed if key in before]
+        is_mostly_kept = bool(kept) and 2 * len(kept) >= len(compared)
+        is_telling = len(set(kept)) > 1 or (len(kept) == 1 and [*before.values()].count(kept[0]) == 1)
 
-        A number can agree by chance, or be made from the id.  So a row that has got a value of another record needs
-        more telling values than that one.
-        """
-        weights = {name: self._weight(name, row[name]) for name in (row.keys() & record) - self._key}
-        changed = weights.keys() & compared.differences
-        moved = max((weights[name] for name in changed if (name, str(row[name])) in had), default=0)
-        bar = NAME if moved and compared.proof == "other" else min(moved, SERIAL)
-        return tuple(sorted(name for name in weights.keys() - changed if weights[name] > bar))
+        lost, gained = ({side[key] for key in changed if key in side} for side in (before, after))
+        removed, added = ({side[key] for key in side if key not in compared} for side in (before, after))
+        has_moved = bool(gained & (lost | removed) or lost & added)
+        if changed and is_mostly_kept and not is_whole:
+            has_moved = True  # the other end of the move may be in another part of the table
 
-    def _weight(self, name: str, value: Any) -> int:
-        is_number = isinstance(value, Number) and name not in self._references
-        return NUMBER if is_number else NAME if self._names_row(name, value) else SERIAL
+        kind = self._kind(name, [values[name] for values in old.values() if values.get(name) is not None])
+        is_key = name in self._match or (kind == "name" and any(name in key for key in self._unique_keys))
+        is_kept = is_mostly_kept and is_telling and not has_moved
+        return _Column(kind, len(set(before.values())), is_key, is_kept, has_moved)
+
+    def _kind(self, name: str, values: Sequence[Any]) -> Kind:
+        if name not in self._references and all(isinstance(value, Number) for value in values):
+            return "number"
+        return "name" if any(self._names_row(name, value) for value in values) else "serial"
 
     def _names_row(self, name: str, value: Any) -> bool:
         return name in self._references or not (isinstance(value, int | str) and SERIAL_NUMBER.fullmatch(str(value)))
 
 
-def _values_in(row: Values, names: Sequence[str]) -> str:
-    return repr([row.get(name) for name in names])
+def _texts(table: Table, name: str) -> dict[str, str]:
+    """Return a field's values by key, without nulls."""
+    return {key: str(values[name]) for key, values in table.items() if values.get(name) is not None}
 
 
 def unique_keys(connector: Connector, table: IdColumns) -> Sequence[Sequence[str]]:

@@ -28,7 +28,7 @@ from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.recovery.id_question import IdQuestion
 from crdtsync.hub.recovery.open_gaps import OpenGap
-from crdtsync.hub.recovery.proofs import Proofs, unique_keys
+from crdtsync.hub.recovery.proofs import Compared, Proofs, Values, unique_keys
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.change_log import Entry
@@ -128,15 +128,29 @@ class LoadedTable:
         known = ((key, row, link) for key, row, link in self._differing if link.known and link.exists)
         found = {key: proofs.compare(key, row, link.known, link.pending) for key, row, link in known}
         enough = ("equal", "same") if self._missing else ("equal", "same", "same number")
-        changed = {key: each for key, each in found.items() if each.proof not in enough}
-        if not (changed and gap.is_replaced) or gap.has_logged_rows:
-            return OTHER_ROWS if changed.keys() - self._silent else ""
-        rows = {k: row for k, row, _ in self._differing if (k in changed or k not in found) and proofs.values(k, row)}
-        rest = (key for key in record_keys(store, route.flow.entity) if key not in found)
-        keys = [*self._missing, *islice(rest, 0 if is_whole else KEYS_AT_ONCE)]  # a sample stands for the other parts
-        records = {key: link.known for key, (_, link) in zip(keys, self._side.states(store, keys), strict=True)}
-        records |= {key: link.known for key, _, link in self._differing if key in changed}
-        return "" if proofs.are_told_apart(changed, rows, records) else OTHER_ROWS
+        in_doubt = {key for key, each in found.items() if each.proof not in enough}
+        if in_doubt and gap.is_replaced and not gap.has_logged_rows:
+            return "" if self._has_kept_ids(store, proofs, found, is_whole=is_whole) else OTHER_ROWS
+        return OTHER_ROWS if in_doubt - self._silent else ""
+
+    def _has_kept_ids(self, store: State, proofs: Proofs, found: dict[str, Compared], *, is_whole: bool) -> bool:
+        """`found` are the differing rows that have records.  A sample stands for the rest of the table."""
+        rows = {key: row for key, row, _ in self._differing if proofs.values(key, row)}
+        compared = {key: found[key] for key in found.keys() & rows.keys()}
+        if not compared:
+            return True  # invalid rows overwrite nothing
+        seen = self._missing | {key for key, _, _ in self._differing}
+        rest = (key for key in record_keys(store, self._side.flow.entity) if key not in seen)
+        sample = self._known_values(store, list(islice(rest, KEYS_AT_ONCE)))
+        if is_whole:  # their rows have been read, and do not differ
+            compared |= dict.fromkeys(sample, Compared("equal", {}))
+        records: dict[str, Values] = {key: link.known for key, _, link in self._differing if key in found}
+        records |= sample | self._known_values(store, list(self._missing))
+        return proofs.has_kept_ids(compared, rows, records, is_whole=is_whole)
+
+    def _known_values(self, store: State, keys: list[str]) -> dict[str, Values]:
+        states = zip(keys, self._side.states(store, keys), strict=True)
+        return {key: link.known for key, (_, link) in states if link.known and link.exists}
 
     def _steps(self, entry: Entry) -> Iterator[_Step]:
         change = entry.change

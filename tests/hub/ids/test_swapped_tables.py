@@ -40,6 +40,16 @@ def table_of(text):
         ("jam,5 tea,6 rye,7", "Jam,5 tea,9 - oil,1", "", True),
         ("jam,new tea,paid", "jam,paid tea,sent", "", True),
         ("jam,Ada tea,Ben", "JAM,Ada TEA,Ben", "a", True),
+        ("jam,5", "jam,500", "", True),
+        ("jam,5 jam,7 tea,5", "jam,500 jam,700 tea,500", "", True),
+        ("jam,1 tea,2 jam,3 tea,4", "jam,2 tea,3 jam,4 tea,5", "", True),
+        ("jam,1 tea,2 jam,3 tea,4", "jam,10 tea,20 tea,30 tea,40", "", True),
+        ("jam,1 tea,2 jam,3 tea,4", "jam,10 tea,20 - tea,40 jam,50", "", True),
+        ("jam,1 tea,2 jam,3 tea,4", "tea,40 jam,30 tea,20 jam,10", "", False),
+        ("jam,kg,5 tea,kg,5 oil,l,5", "tea,kg,6 jam,kg,6 oil,l,6", "", False),
+        ("P-1,kg,5 P-2,kg,5 P-3,l,5", "P-2,kg,6 P-1,kg,6 P-3,l,6", "", False),
+        ("jam,P-1 tea,P-2 tea,P-3", "tea,P-1 tea,P-2 jam,P-3", "", False),
+        ("jam,5 tea,5 rye,5", "jam,6 oil,6 egg,6", "", False),
         ("jam,5 tea,5", "tea,6 jam,6", "", False),
         ("jam,5 tea,6", "tea,7 jam,6", "", False),
         ("jam,5 tea,5", "TEA,6 JAM,6", "", False),
@@ -52,7 +62,7 @@ def table_of(text):
         ("jam,Ada tea,Ben", "tea,Ada jam,Ben", "a", False),
     ],
 )
-def test_the_values_that_rows_have_kept_must_tell_them_apart(
+def test_a_table_proves_its_ids_by_the_values_that_it_has_kept(
     office, till, tmp_path, before, after, unique, is_kept, personal
 ):
     entity = 'ids = "local"' + "\nfields.a.pii = true" * personal
@@ -63,7 +73,7 @@ def test_the_values_that_rows_have_kept_must_tell_them_apart(
     old, new = ({key: row | {"id": key} for key, row in table_of(each).items()} for each in (before, after))
     records = {key: proofs.values(key, row) for key, row in old.items()}
     changed = {key: proofs.compare(key, row, records[key]) for key, row in new.items() if key in old}
-    assert proofs.are_told_apart(changed, new, records) == is_kept
+    assert proofs.has_kept_ids(changed, new, records, is_whole=True) == is_kept
 
 
 def sync(hub, office, other, products=PRODUCTS):
@@ -108,6 +118,17 @@ def test_a_migration_that_rewrites_a_column_in_every_row_is_quiet(hub, office, o
     until_all([office], lambda db: db(GOODS), other(GOODS))
     until(lambda: not rows(running, state.GAPS))
     assert rows(running, state.OPEN_CONFLICTS) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("price", ["price * 100", "CASE product WHEN 'jam' THEN price * 100 ELSE price END"])
+def test_a_migration_of_rows_with_the_same_name_is_quiet(hub, office, till, price):
+    running, goods = sync(hub, office, till, ["jam", *PRODUCTS]), GOODS + ", price"
+    till("UPDATE goods SET price = 7 WHERE id = 2")
+    until(lambda: office(goods) == till(goods))
+    swap(till, f"id, product, quantity, {price}, unit")
+    until(lambda: questions(running, "held") or office(goods) == till(goods))
+    assert not questions(running, "held")
 
 
 @pytest.mark.long
