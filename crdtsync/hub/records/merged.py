@@ -129,7 +129,11 @@ class Provenance(Struct, array_like=True):
     former_owners: list[str] | None = None
 
 
-_provenance_of = attrgetter(*Provenance.__struct_fields__)
+# By the name of a field of `Provenance`, a getter for the fields up to and including it.
+_provenance_up_to = {
+    name: attrgetter(*Provenance.__struct_fields__[:count])
+    for count, name in enumerate(Provenance.__struct_fields__, start=1)
+}
 
 
 class Merged(Published):
@@ -208,13 +212,22 @@ class Merged(Published):
 
     def pack(self) -> bytes:
         """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
-        provenance = _provenance_of(self)
-        unused = 0 if self.former_owners is not None else 1 if self.lost else 2 if self.stand_ins else 3
-        provenance = provenance[: len(provenance) - unused]  # the last fields are rarely used, and left out
-        if self.taken is None and unused == 3:
-            provenance = provenance[:-1] if self.moved or self.withdrawn or self.former else provenance[:-4]
-        packed = codec.pack(provenance)
+        packed = codec.pack(_provenance_up_to[self._last_stored_field()](self))
         is_shown = self.exists and not self.withdrawn
         row = [self.version, self.time, self.correlation, is_shown, self.erased, self.values, packed]
         traces = self.current_traces()
         return codec.pack([*row, traces] if traces else row)
+
+    def _last_stored_field(self) -> str:
+        """The last fields of `Provenance` are rarely used, and are left out while they have their defaults."""
+        if self.former_owners is not None:
+            return "former_owners"
+        if self.lost:
+            return "lost"
+        if self.stand_ins:
+            return "stand_ins"
+        if self.taken is not None:
+            return "taken"
+        if self.moved or self.withdrawn or self.former:
+            return "former"
+        return "last_settled"
