@@ -2,7 +2,7 @@
 
 The rows that follow the record stay only at those sites; see `rules/subsets/orphans.py`.  A log may still have a move
 of the record, which the hub would ignore after the erasure, so the erasure waits for the logs.  But it is a legal duty.
-If a log cannot be read in time, it goes ahead, and the record counts as no site's.
+If a log cannot be read in time, it goes ahead, with the owners that the hub knows.  No row leaves a site on a guess.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ PATIENCE_SECONDS = 10.0
 LOOK_SECONDS = 0.1
 
 
-class UnreadMoves:
+class ErasureWait:
     """Make one for the requests that are taken together.  They share one wait, which ends for good."""
 
     def __init__(self, pipeline: Pipeline, worker: Worker) -> None:
         self._pipeline, self._worker, self._deadline = pipeline, worker, math.inf
         self._moment = math.nextafter(pipeline.clock.time(), math.inf)
 
-    def rule_out(self, entity: str, key: str) -> Steps[bool | None]:
-        """Return whether the record has every move from before the request, or no row follows it.
+    def await_moves(self, entity: str, key: str) -> Steps[bool]:
+        """Wait until the record has every move from before the request, or the time is up.
 
-        Returns None if the task has to stop first.  The request then stays in the queue.
+        Returns False if the task has to stop first.  The request then stays in the queue.
         """
         pipeline, clock = self._pipeline, self._pipeline.clock
         if not rules_following(pipeline.config, pipeline.state, entity):
@@ -49,9 +49,9 @@ class UnreadMoves:
         while not self._has_merged(flows, entity, key):
             self._deadline = min(self._deadline, clock.monotonic() + PATIENCE_SECONDS)
             if self._worker.stopping:
-                return None
-            if clock.monotonic() >= self._deadline:
                 return False
+            if clock.monotonic() >= self._deadline:
+                break
             yield LOOK_SECONDS
         return True
 

@@ -21,7 +21,7 @@ from crdtsync.hub.recovery.held_question import HeldQuestion
 from crdtsync.hub.recovery.held_rows import FOUND
 from crdtsync.hub.runtime import counters, link_follower, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
-from crdtsync.hub.runtime.former_owners import UnreadMoves
+from crdtsync.hub.runtime.former_owners import ErasureWait
 from crdtsync.hub.runtime.repeats import find_repeats
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.commit import long_ledgers
@@ -299,13 +299,16 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
                 question.note_rename_requests()
             if is_followed and not busy and (is_asking := question.step()) is not None:
                 busy = is_asking
-            entries, moves = reader.take(), UnreadMoves(pipeline, worker)
+            entries, erasure_wait = reader.take(), ErasureWait(pipeline, worker)
             for key, request in entries:
-                is_current = "erase" not in request or (yield from moves.rule_out(request["entity"], request["erase"]))
-                with pipeline.lock:
-                    if not pipeline.merging or is_current is None:
+                if "erase" in request:
+                    may_erase = yield from erasure_wait.await_moves(request["entity"], request["erase"])
+                    if not may_erase:
                         return
-                    requests.carry_out(pipeline, request, may_have_moved=not is_current)
+                with pipeline.lock:
+                    if not pipeline.merging:
+                        return
+                    requests.carry_out(pipeline, request)
                     reader.done([(key, request)])
                     if "resolve" in request or "erase" in request:
                         question.note_answer()

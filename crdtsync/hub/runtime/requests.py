@@ -37,8 +37,8 @@ from crdtsync.hub.store.logs.event_log import EventLog
 log = logging.getLogger("crdtsync.hub")
 
 
-def carry_out(pipeline: Pipeline, request: dict[str, Any], *, may_have_moved: bool = False) -> None:
-    """`request` is an entry of the queue `merge`.  Hold the pipeline's lock.  See `erase` for `may_have_moved`."""
+def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
+    """`request` is an entry of the queue `merge`.  Hold the pipeline's lock."""
     if "receipt" in request:
         id, receipt = request["receipt"]
         was_open = any(pipeline.state.rows.get(queue + id) for queue in (state.OPEN_CONFLICTS, held_rows.ROWS))
@@ -59,7 +59,7 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any], *, may_have_moved: bo
         pieces.erase(pipeline, request["pieces"])
         purges.request(pipeline.state)
     elif request["entity"] in pipeline.mergers or _is_former(pipeline, request["entity"]):
-        erase(pipeline, request["entity"], request["erase"], request.get("trace", ""), may_have_moved=may_have_moved)
+        erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))
 
 
 def _is_former(pipeline: Pipeline, entity: str) -> bool:
@@ -193,12 +193,9 @@ def _resolve_level(pipeline: Pipeline, work: Work, row: dict[str, Any], given_at
         record.cause.time = merger.overrule(work, record, row["field"], value, at, is_dated=True)
 
 
-def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "", *, may_have_moved: bool = False) -> None:
-    """Forget a record: in the store, the sync state and the logs.  Flows then delete it in every target.
-
-    It `may_have_moved` to another subset in a log that the hub has not read.
-    """
-    rows, owners = pipeline.state.rows, [] if may_have_moved else owners_of(pipeline, entity, key)
+def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
+    """Forget a record: in the store, the sync state and the logs.  Flows then delete it in every target."""
+    rows, owners = pipeline.state.rows, owners_of(pipeline, entity, key)
     keys = pipeline.change_log.erase(entity, key)  # also from before a rename
     rows.put(change_starts.ERASURES + entity, pipeline.clock.unique_id())
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
