@@ -9,7 +9,7 @@ from __future__ import annotations
 import copy
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.ids import column_of, field_of, has_local_ids, holds_rows, is_local, path_of
@@ -19,16 +19,15 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.claims import UNSURVEYED, Claims, Survey
 from crdtsync.hub.records.places import copy_places, drop_places
 from crdtsync.hub.runtime import keyless
-from crdtsync.hub.spec import ROW, Entity, Flow, HubConfig
+from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.gate.addresses import address_of, former_addresses, holds_records, last_flows
+from crdtsync.hub.stages.gate.addresses import holds_records
 from crdtsync.hub.stages.outbound.mirror.switching import end_mirror, mirrored_since
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import has_read_all_rows, is_read
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy, Decisions, Holder
 from crdtsync.hub.store.logs import cursors
-from crdtsync.hub.store.state import State
 
 UNREAD = (
     "{system} is no longer read for {tables}. The hub replaces the edits there that it has not read yet, and saves "
@@ -45,37 +44,10 @@ NAMES_MAX = 5
 def check(pipeline: Pipeline) -> None:
     """Raises ConfigError for a change after which rows would no longer be those of their records.  It only reads."""
     config, stored = pipeline.config, decisions.Stored(pipeline.state)
-    earlier = grouped(last_flows(pipeline.state), lambda flow: flow.entity)
     for name, entity in config.entities.items():
         before = stored.of(name)
-        _check_key(config, pipeline.state, name, earlier.get(name, ()))
         _check_references(config, entity, before)
         keyless.check(pipeline, name, before)
-
-
-def _check_key(config: HubConfig, store: State, entity: str, earlier: Sequence[Flow]) -> None:
-    """A one-way copy finds a record's row by the record's key, so in another column it would find the wrong rows."""
-    flows = list(filter(holds_records, config.flows_about(entity)))
-    copies = [flow for flow in flows if flow.outbound and not config.two_way(flow) and holds_rows(config, flow)]
-    last_keys = {flow.link: address_of(flow).key for flow in earlier}
-    for reader in (flow for flow in flows if flow.inbound and copies):
-        last = [address_of(flow) for flow in earlier if flow.inbound and flow.system == reader.system]
-        keys = [address.key for address in former_addresses(store, reader) or last]
-        if not keys or any(_has_key(reader, key) for key in keys):
-            continue
-        rekeyed = next((flow for flow in copies if not _has_key(flow, last_keys.get(flow.link, keys[0]))), None)
-        if rekeyed is not None and next(store.bucket.keys(state.entity_prefix(entity)), None) is not None:
-            former = ROW if keys[0][-1] == ROW else ", ".join(keys[0])
-            raise ConfigError(
-                f"{config.where('entities', entity, 'key')}: {entity} has records under the key ({former}), and its "
-                f"one-way copy in {rekeyed.system} cannot follow them to another `key`. Put the former key back. To "
-                "use the new one, wait until the databases are equal, and then give the entity a new name too."
-            )
-
-
-def _has_key(flow: Flow, key: list[str]) -> bool:
-    """Return whether it has this key.  If only a keyless table's references differ, `keyless` renames the records."""
-    return address_of(flow).key == key or (flow.is_keyless and key[-1] == ROW)
 
 
 def _check_references(config: HubConfig, entity: Entity, before: Decisions) -> None:

@@ -41,11 +41,15 @@ def remove_edit_and_add(trial):
     commands.edit_with_init(trial, "--tables", "item")
 
 
-def reload_with(trial, key, name="item", codes=(0,)):
+def set_key(trial, key, name="item"):
     document = commands.read_file(trial)
     document["entities"][name] = document["entities"].pop("item") | {"key": key}
     commands.write_file(trial, document)
-    return commands.reload(trial, codes=codes)
+
+
+def reload_with(trial, key, name="item"):
+    set_key(trial, key, name)
+    commands.reload(trial)
 
 
 def edit_flows(trial, flows, **settings):
@@ -69,6 +73,18 @@ def choose(trial, side):
     (question,) = trial.hub.conflicts()
     assert question["kind"] == "held"
     trial.hub.resolve(question, side)
+
+
+def assert_refused(trial, copied):
+    """The one-way copy keeps its rows, whichever answer the source's question gets."""
+    for _ in range(2):
+        assert rows_of(trial, ROWS)[-1] == copied
+        questions = trial.hub.conflicts()
+        assert questions and not trial.hub.strict_status()[0]
+        for question in questions:
+            assert "give the entity a new name" in question["reason"]
+            assert [side["system"] for side in question["sides"]] == ["hub"]
+            trial.hub.resolve(question, "hub")
 
 
 def test_it_keeps_its_former_key_and_the_edits_count(start):
@@ -122,13 +138,65 @@ def test_another_key_is_refused_for_a_one_way_copy_and_the_advice_works(start, s
     edit_flows(trial, slice(-1, None), direction="out")
     commands.reload(trial)
     remove_edit_and_add(trial)
-    assert "give the entity a new name" in reload_with(trial, new, codes=(1,)).out
+    reload_with(trial, new)
+    assert_refused(trial, BEFORE)
     reload_with(trial, old)
+    clock.sleep(15)
+    (question,) = trial.hub.conflicts()  # about the row that was deleted while the table was not read
+    trial.hub.resolve(question, "source")
     assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER] * sites, [])
-    assert "give the entity a new name" in reload_with(trial, new, codes=(1,)).out
+    reload_with(trial, new)
+    assert_refused(trial, AFTER)
     reload_with(trial, new, name="article")
     assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([AFTER] * sites, [])
     trial.source.run("DELETE FROM item WHERE name = 'bed'")
     trial.source.run("UPDATE item SET price = 5")
     assert (rows_of(trial, ROWS), trial.hub.conflicts()) == ([[("lamp", 5)]] * sites, [])
     assert trial.hub.strict_status()[0]
+
+
+def test_it_is_refused_if_only_a_deleted_row_had_another_key(start):
+    trial = start_with(start, "name", starts_two_way=False)
+    trial.source.run("UPDATE item SET code = name WHERE name <> 'desk'")
+    assert rows_of(trial, ROWS) == [BEFORE, BEFORE]
+    trial.hub.stop()
+    trial.source.run("DELETE FROM item WHERE name = 'desk'")
+    set_key(trial, "code")
+    trial.start_hub()
+    assert_refused(trial, BEFORE)
+
+
+def assert_in_sync(trial, query, expected):
+    assert (rows_of(trial, query), trial.hub.conflicts()) == ([expected, expected], [])
+    assert trial.hub.strict_status()[0]
+
+
+def test_the_copy_goes_on_if_the_new_key_has_the_same_values(start):
+    trial = start_with(start, "name", starts_two_way=False)
+    trial.source.run("UPDATE item SET code = name")
+    assert_in_sync(trial, ROWS, BEFORE)
+    reload_with(trial, "code")
+    assert_in_sync(trial, ROWS, BEFORE)
+    edit_rows(trial.source)
+    assert_in_sync(trial, ROWS, AFTER)
+
+
+@pytest.mark.parametrize("is_edited", [False, True], ids=["unchanged rows", "edited meanwhile"])
+def test_a_key_column_that_is_renamed_while_the_hub_is_stopped_needs_no_question(start, is_edited):
+    trial = start(
+        "CREATE TABLE item (name text PRIMARY KEY, price int)",
+        "INSERT INTO item VALUES ('lamp', 1), ('desk', 2), ('bed', 3)",
+        starts_two_way=False,
+    )
+    trial.hub.stop()
+    if is_edited:
+        edit_rows(trial.source)
+    for site in trial.sites:
+        site.run("ALTER TABLE item RENAME COLUMN name TO title")
+    set_key(trial, "title")
+    trial.start_hub()
+    assert_in_sync(trial, "SELECT * FROM item", AFTER if is_edited else BEFORE)
+    trial.hub.stop()
+    trial.start_hub()
+    trial.source.run("DELETE FROM item WHERE title <> 'bed'")
+    assert_in_sync(trial, "SELECT * FROM item", [("bed", 3)])

@@ -1,7 +1,8 @@
 """Notices that a flow has another table, key or direction than at the last start.
 
 A target with a new address is surveyed, and its rows are then not overwritten unasked.  A source with a new address is
-not read until `preview` has compared it with the store.
+not read until `preview` has compared it with the store.  If a one-way copy has a new key too, it is not written until
+then.
 """
 
 from __future__ import annotations
@@ -12,13 +13,15 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from crdtsync.hub.config.ids import holds_rows
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.records.claims import Claims, Survey
 from crdtsync.hub.recovery.open_gaps import copy_gap
-from crdtsync.hub.spec import ROW, Flow
+from crdtsync.hub.spec import ROW, Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle.conditions import PREVIEW, Reason
 
 FORMER = state.ROOT + "former/"  # + digest of entity and system: the addresses that were read, while a new one waits
 
@@ -48,7 +51,7 @@ def _entity_and_system(flow: Flow) -> str:
 def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
     """Call it at the start, while the store still has the description of the last one."""
     flows = [route.flow for route in routes.values() if holds_records(route.flow)]
-    earlier = last_flows(store)
+    earlier = list(filter(holds_records, map(_published, store.rows.get(state.CONFIG, {}).get("flows", ()))))
     for old in earlier:
         if old.is_from_release and old.outbound and (claims := Claims(store, old)).survey() is None:
             claims.store_survey(Survey(is_done=True, fingerprint=old.fingerprint))
@@ -61,11 +64,6 @@ def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
                 _note_writer(store, routes[flow.name], now, before)
             if flow.inbound:
                 _follow_renaming(store, flow, [each for each in before if each.inbound])
-
-
-def last_flows(store: State) -> list[_Published]:
-    """Return the flows with records that the hub has last run with."""
-    return list(filter(holds_records, map(_published, store.rows.get(state.CONFIG, {}).get("flows", ()))))
 
 
 def _published(row: dict[str, Any]) -> _Published:
@@ -122,6 +120,27 @@ def former_addresses(store: State, flow: Flow) -> list[Address]:
 def awaits_preview(store: State, flow: Flow) -> bool:
     former = former_addresses(store, flow) if flow.inbound and holds_records(flow) else []
     return bool(former) and address_of(flow) not in former
+
+
+def is_rekeyed_with(config: HubConfig, store: State, copy: Flow, reader: Flow) -> bool:
+    """Return whether a one-way copy and a reader that awaits its preview both lack the key that the records have.
+
+    Such a copy looks for the records' keys in other columns, which is right only if those have the same values.
+    """
+    is_copy = copy.outbound and not config.two_way(copy) and holds_records(copy) and holds_rows(config, copy)
+    if not (is_copy and awaits_preview(store, reader)):
+        return False
+    return not any(_has_key(flow, former.key) for former in former_addresses(store, reader) for flow in (copy, reader))
+
+
+def _has_key(flow: Flow, key: list[str]) -> bool:
+    """Return whether it has this key.  If only a keyless table's references differ, `keyless` renames the records."""
+    return address_of(flow).key == key or (flow.is_keyless and key[-1] == ROW)
+
+
+def why_copy_waits(store: State, reader: Flow) -> Reason | None:
+    """The check of a copy for which `is_rekeyed_with` was true at the start."""
+    return PREVIEW.about(reader.name) if awaits_preview(store, reader) else None
 
 
 def accept(store: State, flow: Flow) -> None:

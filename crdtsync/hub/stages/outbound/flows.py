@@ -28,6 +28,7 @@ from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.stages.gate.addresses import is_rekeyed_with, why_copy_waits
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.backlog import flows_with_position
 from crdtsync.hub.stages.outbound.batches import Batches, BeforeWrite
@@ -134,6 +135,11 @@ class OutboundFlows:
             else:
                 dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=has_run)
             checks = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
+            checks += [
+                partial(why_copy_waits, pipeline.state, each.flow)
+                for each in sources
+                if is_rekeyed_with(pipeline.config, pipeline.state, flow, each.flow)
+            ]
             log = numbers if numbers.covers(flow) else source
             checks += [partial(log.reason_to_wait, flow)] if route.two_way else []
             checks += [missing.reason_to_wait] if missing else []
