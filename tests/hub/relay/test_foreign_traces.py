@@ -111,7 +111,7 @@ def test_a_row_whose_parent_is_erased_goes_by_the_parent_of_that(company, monkey
 
 
 def test_an_erasure_does_not_wait_long_for_a_site_that_may_have_moved_the_parent(company):
-    """The hub misses this move, so the sale stays and gets the edit.  See docs/limits.md."""
+    """The hub misses this move, which is an open fault.  The manual's remedy takes the sale from the first branch."""
     company = company()
     company.give_condition(2, "")
     company.sell(1, "x")
@@ -123,7 +123,6 @@ def test_an_erasure_does_not_wait_long_for_a_site_that_may_have_moved_the_parent
     await_erasure(company)
     company.cluster.heal()
     company.has(0, "SELECT note FROM sale", [("private",)])
-    company.has(1, "SELECT note FROM sale", [("private",)])
     company.erp.run(GIVE)
     company.has(1, SALES, [])
 
