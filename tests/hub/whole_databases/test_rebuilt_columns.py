@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations import actions, incidents, views
 from tests.hub.clock import clock
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
@@ -38,18 +38,50 @@ def test_the_write_beats_what_the_other_migration_has_filled_in(site, fill, writ
     ends_well(site)
 
 
-def test_migrations_that_fill_in_different_values_ask_nothing(site):
-    both = site.prepare(SQLITE, TWO_WAY, f"CREATE TABLE item ({COLUMNS})", both_migrate=True)
-    site.source.run("INSERT INTO item VALUES (1, 'a'), (2, 'b'), (3, 'c')")
+def start_with_rows(site, rows):
+    site.prepare(SQLITE, TWO_WAY, f"CREATE TABLE item ({COLUMNS})", both_migrate=True)
+    site.source.run(*(f"INSERT INTO item VALUES ({id}, 'a')" for id in range(1, rows + 1)))
     site.start()
-    has(site.target, "SELECT count(*) FROM item", [(3,)])
-    for each, fill in zip(both, ["grey", "white"], strict=True):
-        rebuild(each, "item", f"{COLUMNS}, colour text", f"id, name, '{fill}'")
-    site.target.run("UPDATE item SET colour = 'blue' WHERE id = 1")
+    has(site.target, "SELECT count(*) FROM item", [(rows,)])
+
+
+def add_size_and_write(site, writer, order, update, *, other_declares):
+    writing = getattr(site, writer)
+    for each in sorted([site.source, site.target], key=lambda each: (each is writing) == (order == "writer last")):
+        if other_declares and each is not writing:
+            each.run("ALTER TABLE item ADD size int NOT NULL DEFAULT 7")
+        else:
+            rebuild(each, "item", f"{KEYED} NOT NULL", "id, name, 7")
+        if each is writing:
+            each.run(update)
+        clock.sleep(0 if order == "together" else 10)
     clock.sleep(20)
-    for each in both:
-        assert each.run(COLOURS) == [("blue",), ("grey",), ("grey",)]
-    ends_well(site)
+
+
+@pytest.mark.parametrize("order", ["together", "writer first", "writer last"])
+@pytest.mark.parametrize(
+    ("writer", "sizes", "other_declares"),
+    [("target", [2], False), ("target", [2], True), ("source", [2, 2, 5, 7], False)],
+)
+def test_a_person_chooses_if_the_other_database_contradicts_a_fill(site, order, writer, sizes, other_declares):
+    start_with_rows(site, len(sizes))
+    update = f"UPDATE item SET size = json_extract('{sizes}', '$[' || (id - 1) || ']')"
+    add_size_and_write(site, writer, order, update, other_declares=other_declares)
+    written = [(id, "a", size) for id, size in enumerate(sizes, 1)]
+    assert getattr(site, writer).run(ROWS) == written
+    state = site.running.pipeline.state
+    parts = incidents.open_parts(state)
+    assert len(parts) == sum(size != 7 for size in sizes)
+    side = "main" if writer == "source" else "branch"
+    actions.resolve(state, incidents.id_of(parts[-1]), by="test", reason="known", side=side, wait=0)
+    both_keep(site, written)
+
+
+@pytest.mark.parametrize("order", ["together", "writer first", "writer last"])
+def test_a_fill_that_equals_the_other_default_asks_nothing(site, order):
+    start_with_rows(site, 3)
+    add_size_and_write(site, "target", order, "UPDATE item SET size = 2 WHERE id = 1", other_declares=True)
+    both_keep(site, [(1, "a", 2), (2, "a", 7), (3, "a", 7)])
 
 
 def start_without_size(site, hub, rows=3):

@@ -82,14 +82,23 @@ def logged_as_altered(value: Any, alteration: Alteration) -> Any:
     return as_altered(value, alteration)
 
 
+def constant_in(default: str) -> Any:
+    """Return the value that a default spells.  A number or an expression remains text."""
+    if default.startswith(("X'", "x'")):
+        return bytes.fromhex(default[2:-1])
+    if default.startswith("'"):
+        return default[1:-1].replace("''", "'")
+    return BOOLEANS.get(default, default)
+
+
 def is_constant_default(column: Column, value: Any) -> bool:
     default = column.default if value is None else column.default or column.literal  # NULL can stand in for 'NaN'
-    if default.startswith(("X'", "x'")):
-        return bool(value == bytes.fromhex(default[2:-1]))
+    constant = constant_in(default)
+    if isinstance(constant, bytes):
+        return bool(value == constant)
     if default.startswith("'"):
-        text = default[1:-1].replace("''", "'")
-        return same(value, text) or (isinstance(value, str) and value == text.ljust(column.size or 0))
-    return bool(default) and same(value, BOOLEANS.get(default, default))
+        return same(value, constant) or (isinstance(value, str) and value == constant.ljust(column.size or 0))
+    return bool(default) and same(value, constant)
 
 
 def _require(condition: bool) -> None:

@@ -19,6 +19,9 @@ time, and still beats another database's default.
 Where a rebuild has filled a column in without declaring a default, the value that was then most frequent counts as one,
 however late a flow reads the column.  Somebody has entered any other value, but a flow that has left the column out
 cannot tell when.  A person is therefore asked if another database has a different value that is no default.
+
+Such a fill is only inferred: the application may have overwritten most rows before the hub looked.  The same migration
+gives all databases the same value.  So if another has a different fill or default, a person is asked where rows differ.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.defaults import is_default, value_in_table
 from crdtsync.hub.rules.migrations.models import digest_of_fill, model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
-from crdtsync.hub.rules.migrations.values import is_constant_default
+from crdtsync.hub.rules.migrations.values import constant_in, is_constant_default
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import (
@@ -48,6 +51,7 @@ from crdtsync.hub.store.links.edit import (
     Snapshot,
     Time,
     just_after,
+    number_in,
     time_of,
 )
 from crdtsync.hub.store.links.link import Link
@@ -149,6 +153,8 @@ class Defaults:
             lacked_triggers = may_be_unlogged and column.dialect == "sqlite"  # while it altered the table
             if may_be_unlogged and may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
+            elif (is_undated or is_filled or _is_fill(column, value)) and self._is_contradicted(work, name, fills):
+                self._doubt_first_values(work, record, link, name, arrival.origin.received)
             elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, edit.value):
                 after = record.merged.time_of(name)
                 corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
@@ -180,6 +186,25 @@ class Defaults:
                 if field in sql.fields_from(flow, [name]):
                     fills[system] = fill
         return fills
+
+    def _is_contradicted(self, work: Work, field: str, fills: Mapping[str, str]) -> bool:
+        """Return whether one database's fill differs from another's fill or default."""
+        if len(set(fills.values())) != 1:
+            return bool(fills)
+        fill, *_ = fills.values()
+        columns = (_added_column(work, flow, field)[0] for system, flow in self._readers.items() if system not in fills)
+        defaults = (constant_in(column.default) for column in columns if column and column.default)
+        return any(fill not in (digest_of_fill(each), digest_of_fill(number_in(each))) for each in defaults)
+
+    def _doubt_first_values(self, work: Work, record: Record, link: Link, field: str, now: Time) -> None:
+        """Mark a value as found, and with it those that have counted as defaults.  `recovery/undated.py` then asks."""
+        corrections.mark(link, field, Basis.FOUND, now)
+        writes_all_links = work.entity(record.entity).layout.renames
+        for route in self._routes.values() if writes_all_links else ():
+            other = work.link(record, route.link_prefix)
+            if other.basis(field, time_of(other.edits.get(field))) is Basis.DEFAULT:
+                corrections.mark(other, field, Basis.FOUND)
+                record.dirty[route.link_prefix] = route.rules
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL."""
