@@ -38,6 +38,18 @@ def test_the_write_beats_what_the_other_migration_has_filled_in(site, fill, writ
     ends_well(site)
 
 
+def test_migrations_that_each_fill_in_their_own_time_ask_nothing(site):
+    start_with_rows(site, 3)
+    first, second, entered = "2026-03-01 10:00:00", "2026-03-01 10:05:00", "2025-01-01 00:00:00"
+    for each, time in (site.source, first), (site.target, second):
+        rebuild(each, "item", f"{COLUMNS}, created datetime", f"id, name, '{time}'")
+    site.target.run(f"UPDATE item SET created = '{entered}' WHERE id = 1")
+    clock.sleep(20)
+    for each in site.source, site.target:
+        assert each.run("SELECT datetime(created) FROM item ORDER BY id") == [(entered,), (first,), (first,)]
+    ends_well(site)
+
+
 def start_with_rows(site, rows):
     site.prepare(SQLITE, TWO_WAY, f"CREATE TABLE item ({COLUMNS})", both_migrate=True)
     site.source.run(*(f"INSERT INTO item VALUES ({id}, 'a')" for id in range(1, rows + 1)))

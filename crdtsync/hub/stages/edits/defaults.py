@@ -21,7 +21,8 @@ however late a flow reads the column.  Somebody has entered any other value, but
 cannot tell when.  A person is therefore asked if another database has a different value that is no default.
 
 Such a fill is only inferred: the application may have overwritten most rows before the hub looked.  The same migration
-gives all databases the same value.  So if another has a different fill or default, a person is asked where rows differ.
+gives all databases the same value, unless that is the present time.  So if another has a different fill or default, a
+person is asked where rows differ.
 """
 
 from __future__ import annotations
@@ -58,6 +59,7 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
 CLOCKS = ("CURRENT_TIMESTAMP", "CURRENT_DATE")
+TIMES = ("datetime", "date")  # the kinds of column that a migration may fill with the time at which it runs
 
 
 class Defaults:
@@ -150,10 +152,11 @@ class Defaults:
             else:  # a framework may drop the default after it has used it
                 is_filled = is_undated and _is_copy(link) and self._had_column_before(work, name, added_at)
             may_be_default = _may_be_default(column, value, link.created_at, arrival.origin.received)
+            may_be_fill = is_undated or is_filled or _is_fill(column, value)
             lacked_triggers = may_be_unlogged and column.dialect == "sqlite"  # while it altered the table
             if may_be_unlogged and may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
-            elif (is_undated or is_filled or _is_fill(column, value)) and self._is_contradicted(work, name, fills):
+            elif may_be_fill and column.kind not in TIMES and self._is_contradicted(work, name, fills):
                 self._doubt_first_values(work, record, link, name, arrival.origin.received)
             elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, edit.value):
                 after = record.merged.time_of(name)
