@@ -1,11 +1,11 @@
-"""A one-way copy becomes two-way, and its application takes a row away before the hub has read that row there."""
+"""A one-way copy becomes two-way, and its application changes a row before the hub has read that row there."""
 
 import json
 
 import pytest
 
 from tests.hub.clock import clock
-from tests.hub.randomised import test_freed_ids
+from tests.hub.randomised import commands, test_freed_ids
 from tests.hub.randomised.test_findings import rows_of, start
 from tests.hub.randomised.test_unread_copies import make_one_way, set_directions
 
@@ -90,3 +90,41 @@ def test_a_log_that_was_removed_from_a_copy_holds_no_table_without_a_key(start, 
     clock.stall()
     assert rows_of(trial, "SELECT * FROM item") == [expected] * 2
     assert all_conflicts(trial) == []
+
+
+def stop_copying_the_schema(trial):
+    document = commands.read_file(trial)
+    flow = next(each for each in document["flows"] if each["system"] == "copy")
+    for key in ("table_like", "schema", "follow_renames", "follow_drops"):
+        flow.pop(key, None)
+    commands.write_file(trial, document)
+
+
+@pytest.mark.parametrize("is_by_hand", [False, True], ids=["added by the hub", "added by hand"])
+@pytest.mark.parametrize("column", ["size int", "size int DEFAULT 5"])
+@pytest.mark.parametrize(("edit", "expected"), [("price = 3", (3, 7)), ("size = 8", (1, 8))], ids=["beside", "in it"])
+def test_what_a_copy_has_got_with_a_new_column_is_no_edit(start, column, edit, expected, is_by_hand):
+    trial = start(KEYED, LAMP)
+    source, copy = trial.sites
+    if is_by_hand:
+        stop_copying_the_schema(trial)
+    make_one_way(trial, keeps_triggers=False)
+
+    clock.stall("verify/source", "scan/source")  # so the lamp's record has no size yet
+    for site in trial.sites if is_by_hand else [source]:
+        site.run(f"ALTER TABLE item ADD {column}")
+    source.run("INSERT INTO item (name) VALUES ('desk')")
+    clock.sleep(3)
+    clock.stall("verify/source", "scan/source", "out/copy.item.item", "out/copy")
+    source.run("UPDATE item SET size = 7 WHERE name = 'lamp'")
+    clock.sleep(3)
+    assert copy.run("SELECT name FROM item WHERE size = 7") == []
+
+    clock.stall("verify/copy", "scan/copy", "out/copy.item.item", "out/copy")
+    set_directions(trial, "both", "both")
+    clock.sleep(3)
+    copy.run(f"UPDATE item SET {edit} WHERE name = 'lamp'")
+    clock.sleep(3)
+    clock.stall()
+    assert rows_of(trial, "SELECT price, size FROM item WHERE name = 'lamp'") == [[expected]] * 2
+    assert not trial.hub.conflicts()

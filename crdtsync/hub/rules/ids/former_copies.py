@@ -90,6 +90,11 @@ class History:
         """Whether the copy may still have an earlier value of the field."""
         return any(field in (change.old or ()) for change in self._under_former_keys + self._undelivered)
 
+    def may_lack(self, field: str) -> bool:
+        """Whether the copy may have got the record before that had the field, as when a column is new."""
+        updates = (change for change in self._under_former_keys + self._undelivered if change.kind == "update")
+        return any(field in (change.new or ()) and field not in (change.old or ()) for change in updates)
+
     def has_delivered(self, field: str) -> bool:
         """Whether the copy has certainly got the field's present value."""
         return self._is_whole and not (self.may_be_undelivered or self.may_be_behind_in(field))

@@ -240,6 +240,15 @@ def is_filled_in(work: Work, flow: Flow, field: str, row: Mapping[str, Any]) -> 
     return _is_fill(column, value_in_table(work.state, flow, column, row))
 
 
+def is_unset(work: Work, flow: Flow, field: str, row: Mapping[str, Any]) -> bool:
+    """Return whether an event's row has NULL or the default in a field's column, as it has if nobody has written it."""
+    column, _ = _added_column(work, flow, field)
+    if column is None or column.name not in row:
+        return False
+    value = value_in_table(work.state, flow, column, row)
+    return value is None or is_constant_default(column, value)
+
+
 def _is_fill(column: Column, value: Any) -> bool:
     """A column without a default gets NULL, of which a transform may make a value."""
     return is_constant_default(column, value) or (value is None and not column.has_default)

@@ -30,6 +30,7 @@ from crdtsync.hub.recovery.open_gaps import note_gap
 from crdtsync.hub.rules.ids.former_copies import History, Row, is_alike, may_have_outlived_deletion
 from crdtsync.hub.rules.storage_classes import has_other_class
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits.defaults import is_unset
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
 from crdtsync.hub.store import state
@@ -273,9 +274,7 @@ class _CopiedRows:
             assumptions.assume(link, name, value)
         for name in values.keys() & merged.values.keys() - self._fields.ledgers - counters.keys():
             found, ours = values[name], merged.values[name]
-            # When the hub moves a parent, the cascade gives a row that is behind a value that its record never had.
-            is_cascade = reading.arrival.follows_move and self._route.two_way and history.may_be_behind_in(name)
-            is_earlier = is_cascade or any(name in each and self._is_form(name, found, each[name]) for each in states)
+            is_earlier = self._is_behind(name, found, reading, history)
             # What only looks like a rounding, as 2 does of 2.4, is written again.  The answer shows whether it is one.
             if found == ours or (self._is_same(name, found, ours) and not history.may_be_behind_in(name)):
                 self._assume_written(record, link, name, ours, found)
@@ -284,6 +283,16 @@ class _CopiedRows:
             elif ours is not None or merged.time_of(name) > BLANK:  # a value that replaces none counts
                 assumptions.assume(link, name, found)
         record.dirty[self._route.link_prefix] = self._route.rules
+
+    def _is_behind(self, name: str, found: object, reading: Reading, history: History) -> bool:
+        """Return whether a change that the copy may not have got explains the value that its row has in a field."""
+        # When the hub moves a parent, the cascade gives a row that is behind a value that its record never had.
+        if reading.arrival.follows_move and self._route.two_way and history.may_be_behind_in(name):
+            return True
+        row = reading.arrival.event.data
+        if history.may_lack(name) and (found is None or is_unset(self._work, self._flow, name, row)):
+            return True
+        return any(name in each and self._is_form(name, found, each[name]) for each in history.possible_values)
 
     def _assume_written(self, record: Record, link: Link, name: str, value: object, stored: object) -> None:
         time, edit = record.merged.time_of(name), link.edits.get(name)
