@@ -2,6 +2,7 @@
 
 The stored members cannot tell, since they follow the records, and a held row's record is old or missing.  A row
 belongs to a subset only if each version of it does, or the hub may have taken it out of the branch and forgotten that.
+A row is held as a whole, so its record may lack a value that is proven.  The record's version has that value here.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.records.members import Members
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.recovery import held_rows
+from crdtsync.hub.recovery.case import Case
 from crdtsync.hub.rules.privacy.joins import KEY, Join, Row, Texts, key_fields, row_of, stored_rows, texts
 from crdtsync.hub.rules.privacy.references import References
 from crdtsync.hub.rules.subsets.rows import matches
@@ -43,7 +45,7 @@ class Belonging:
         rule = Members(self._pipeline.state, system).rule(entity)
         if rule is None or rule.condition != self._pipeline.config.systems[system].subset or path[-1] in path[:-1]:
             return False
-        if not (versions := self._versions(entity, key)):
+        if not (versions := self._versions(entity, key, system)):
             return if_gone
         if rule.fields:
             return all(matches(rule, row) for row in versions)
@@ -78,13 +80,15 @@ class Belonging:
             self._indexes[join] = index
         return self._indexes[join]
 
-    def _versions(self, entity: str, key: str) -> list[Row]:
-        """Return the row as its record and each database have it."""
+    def _versions(self, entity: str, key: str, branch: str | None = None) -> list[Row]:
+        """Return the row as its record and each database have it.  The record gets what is proven in the `branch`."""
         pipeline, work = self._pipeline, Work(self._pipeline.state)
         record, flows = work.record(entity, key), pipeline.config.flows_about(entity)
         links = (work.link(record, pipeline.routes[flow.name].link_prefix) for flow in flows if flow.inbound)
         rows = [record.merged.values | link.known | link.pending for link in links if link.exists]
-        rows += [record.merged.values] if record.merged.exists else []
+        if record.merged.exists:
+            proven = Case(pipeline, work, record).values_shared_by(branch) if branch and record.merged.is_held else {}
+            rows.append(record.merged.values | proven)
         return [row_of(key_fields(flows), key, row) for row in rows]
 
 
@@ -99,7 +103,7 @@ class BranchView(Belonging):
         """Return whether a row follows one that the branch has, and that meets the condition there."""
         return self._is_own(self._system, [(self._entity, key)], if_gone=False)
 
-    def _versions(self, entity: str, key: str) -> list[Row]:
+    def _versions(self, entity: str, key: str, branch: str | None = None) -> list[Row]:
         """The record stands in for a row that the branch lacks, unless the condition reads that row."""
         pipeline, work = self._pipeline, Work(self._pipeline.state)
         record, flows = work.record(entity, key), pipeline.config.flows_about(entity)

@@ -81,6 +81,12 @@ class Case:
         is_everywhere = all(equal(value, row.get(name)) for side in self.sides() for name, value in side.row.items())
         return row if is_everywhere and all(equal_fields(each, row) for each in others) else None
 
+    def values_shared_by(self, system: str) -> Snapshot:
+        """Return the proven values of a held row, if this system and at least one other have the row."""
+        present = [side for side in self.sides() if side.row[EXISTS]]
+        is_shared = len(present) > 1 and any(side.system == system for side in present)
+        return rule.proven_values(self.row, present, self.counters) if is_shared else {}
+
     @property
     def choices(self) -> list[str]:
         return [*dict.fromkeys(route.flow.system for route in self.readers), rule.HUB, rule.MERGE]

@@ -38,7 +38,7 @@ from collections.abc import Container, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from crdtsync.hub.kit.equality import equal
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot, moved
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of, moved
 
 HUB, MERGE = "hub", "merge"  # the answers beside the names of the systems
 ABSENT: Snapshot = {EXISTS: False}
@@ -91,6 +91,16 @@ def decide(record: Snapshot, sides: Sequence[Side], counters: Container[str]) ->
         if any(side.has_gone_back for side in voices) or (len(voices) == 1 and not row[EXISTS]):
             return None
     return row if row[EXISTS] else ABSENT
+
+
+def proven_values(record: Snapshot, sides: Sequence[Side], counters: Container[str]) -> Snapshot:
+    """Return the values that `decide` accepts field by field.  All of these sides have to have the row."""
+    proven = {}
+    for name in {name for side in sides for name in side.row}:
+        voices = [side._replace(row={EXISTS: True, name: side.row[name]}) for side in sides if name in side.row]
+        if row := decide(record, voices, counters):
+            proven[name] = row[name]
+    return fields_of(proven)
 
 
 def answer(

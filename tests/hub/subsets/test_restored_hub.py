@@ -275,3 +275,37 @@ def test_a_branchs_deletion_below_a_row_that_it_has_got_since_the_backup_is_held
     answer(chain, "leeds")
     holds(office, ANN, BOB, "cy")
     holds(leeds, ANN, "cy")
+
+
+@pytest.mark.parametrize("former_branch", [2, 3], ids=["from york", "from no branch"])
+@pytest.mark.parametrize(("side", "cy"), [("leeds", "cy"), ("office", CY), ("merge", CY)])
+def test_a_branch_has_a_say_below_a_held_row_that_has_moved_to_it(chain, cluster, former_branch, side, cy):
+    """Cy is held for her points, so her record keeps the former branch although the databases agree on the new one."""
+    office, leeds, york = chain.open()
+    office.run(new_customer("cy", former_branch), *new_sale("c1", "cy"))
+    clock.sleep(2)
+    restore = back_up(chain, cluster)
+    office.run(edit("cy", "branch_id = 1"))
+    holds(leeds, ANN, CY)
+    stop_and_prune(chain, leeds)
+    leeds.run(*(f"DELETE FROM {table} WHERE name LIKE 'c1%'" for table in ("line", "sale")))
+    office.run(edit("cy", "points = points + 5"))
+    restore()
+    chain.start()
+    assert await_question(chain)["held"] == {"customer": 1, "sale": 1, "line": 2}
+    answer(chain, side)
+    holds(office, ANN, BOB, cy)
+    holds(leeds, ANN, cy)
+    holds(york, BOB)
+
+
+def test_a_branch_has_no_say_below_a_held_row_that_has_yet_to_reach_it(chain, cluster):
+    office, leeds, _ = chain.open()
+    restore = back_up(chain, cluster)
+    stop_and_prune(chain, leeds)
+    office.run(edit("bob", "branch_id = 1, points = points + 5"), *new_sale("b2", "bob"))
+    restore()
+    chain.start()
+    answer(chain, "leeds")
+    for each in office, leeds:
+        holds(each, ANN, BOB, "b2 b2x b2y")
