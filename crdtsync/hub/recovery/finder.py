@@ -41,7 +41,8 @@ class RecoveringFinder:
         row = None
         if ordinary.has_rivals(record):
             row = Recovery(work, self._route, ordinary.writer, record, arrival, gap)
-            sighting.snapshot = row.prepare(sighting.snapshot)
+            replaces_row = sighting.follows_deletion or sighting.is_reinserted
+            sighting.snapshot = row.prepare(sighting.snapshot, replaces_row=replaces_row)
             ordinary.defaults.assume_in_returned_columns(
                 work, record, sighting.link, sighting.snapshot, arrival.event.data
             )

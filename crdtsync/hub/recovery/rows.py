@@ -76,12 +76,15 @@ class Recovery:
         self._is_replaced = _awaits_other_row(route, record, link)
         self._hidden: set[str] = set()
 
-    def prepare(self, snapshot: Snapshot) -> Snapshot:
-        """Give the link all that is no edit.  Returns the part of the snapshot that it is to observe."""
+    def prepare(self, snapshot: Snapshot, *, replaces_row: bool) -> Snapshot:
+        """Give the link all that is no edit.  Returns the part of the snapshot that it is to observe.
+
+        An insert that `replaces_row` is compared with that row; see `stages/edits/reinsertions.py`.
+        """
         link, version = self._link, self._arrival.version
+        may_lack_echoes = self._gap.has_unknown_writes and not self._event.own and version >= link.version
         if not snapshot[EXISTS]:
-            is_lost = self._gap.has_unknown_writes and not self._event.own and version >= link.version
-            if is_lost and link.pending.get(EXISTS):
+            if may_lack_echoes and link.pending.get(EXISTS):
                 gaps.take_hidden_creation(link)
                 self._record.dirty[self._route.link_prefix] = self._route.rules
             is_undated = self._gap.has_unknown_writes and not (self._gap.may_have_gone_back or self._is_compared)
@@ -89,6 +92,8 @@ class Recovery:
             return snapshot
         self._take_unechoed_deletion()
         if self._event.type == "insert" and self._arrival.origin.kind != "scan":
+            if may_lack_echoes and replaces_row and link.exists:
+                self._take({name: value for name, value in link.pending.items() if self._is_delivered(name)})
             return snapshot
         names = [name for name in snapshot if version >= link.versions.get(name, link.version)]
         self._hidden = {name for name in names if self._is_unseen or name in link.versions}

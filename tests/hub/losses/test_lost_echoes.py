@@ -415,3 +415,38 @@ def test_a_missed_edit_of_a_new_copy_counts_if_the_original_was_inserted_again_a
     site.wait(20)
     assert rows(erp) == rows(branch) == [LAMP, ("2", "Table", 90)]
     assert not site.status()
+
+
+def enter_again_after_lost_echo(site, pair, delivered, row):
+    """The branch loses the echo of a statement of the ERP.  Its new log then shows a deletion and an insert."""
+    erp, branch = pair
+    site.time.may_step = lambda task: not task.name.startswith(("stream/branch", "verify/"))
+    execute(erp, delivered)
+    site.until(lambda: rows(branch) == rows(erp))
+    site.wait(1)
+    branch.lose_log()
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    site.until(lambda: branch.missed and branch.lineage.slots)
+    with branch.transaction() as transaction:
+        transaction.execute(f"DELETE FROM items WHERE id = '{row[0]}'")
+        transaction.execute(f"INSERT INTO items VALUES {row}")
+    site.wait(2)
+    site.time.may_step = lambda task: True
+    site.wait(20)
+
+
+@pytest.mark.parametrize("pair", ["", 'fields.price = { merge = "sum" }'], indirect=True, ids=["plain", "counter"])
+@pytest.mark.parametrize(
+    ("delivered", "row"),
+    [
+        ("INSERT INTO items VALUES ('2', 'Desk', 90)", ("2", "Table", 80)),
+        ("INSERT INTO items VALUES ('2', 'Desk', 90)", ("2", "Desk", 90)),
+        ("UPDATE items SET name = 'Light', price = 8", ("1", "Light", 8)),
+        ("UPDATE items SET name = 'Light', price = 8", LAMP),
+    ],
+)
+def test_a_row_that_is_entered_again_replaces_the_delivery_whose_echo_is_lost(site, pair, delivered, row):
+    enter_again_after_lost_echo(site, pair, delivered, row)
+    assert not site.conflicts()
+    assert [rows(each)[-1] for each in pair] == [row] * 2
+    assert not site.status()

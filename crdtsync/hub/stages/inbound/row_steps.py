@@ -12,6 +12,7 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.generated_keys import keeps_keys_apart
 from crdtsync.hub.records.glances import Glance, glance_at
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.recovery.rows import unechoed_updates
 from crdtsync.hub.stages.inbound.counter_evidence import SOME_TIME, Evidence, digest_of, is_bookkeeping, rise_from
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, TICK, Time, number_in, time_of
@@ -69,18 +70,28 @@ class RowSteps:
             return
         self._read_up_to(event)
         table = self._tables[event.resource]
-        row, values = self._row(event.resource, key), table.values_of(event)
+        row, values = self._row_before(event, key), table.values_of(event)
         if event.version is None or event.version < row.version or (event.version == row.version and not event.current):
             return  # the stream has brought it again
         if not event.previous and (table.counters or not evidence.is_full):
             self._add_steps(evidence, _Reading(table, key, row, event), values)
         _advance(row, event, values)
 
-    def _row(self, resource: str, key: str) -> Glance:
-        if (row := self._rows.get((resource, key))) is None:
-            table = self._tables[resource]
-            row = self._rows[resource, key] = glance_at(self._work.entity(table.entity), table.route, key)
+    def _row_before(self, event: Event, key: str) -> Glance:
+        table = self._tables[event.resource]
+        if (row := self._rows.get((event.resource, key))) is None:
+            row = self._rows[event.resource, key] = glance_at(self._work.entity(table.entity), table.route, key)
+        if not event.own and (passed := _writes_passed_by(event, row)):
+            self._take_lost_echoes(table, key, row, event, passed)
         return row
+
+    def _take_lost_echoes(self, table: Table, key: str, row: Glance, event: Event, names: set[str]) -> None:
+        """Otherwise the hub's delivery would count as the application's move, and so as a repeat of its original."""
+        work = Work(self._work.state)  # the page's own unit must not expand the record
+        link = work.link(work.record(table.entity, key), table.route.link_prefix)
+        lost = unechoed_updates(work.state, table.route, link, event.version)
+        for name in names & lost.keys():
+            row.known[name], row.seen[name] = lost[name], row.pending[name].time
 
     def _read_up_to(self, next_chosen: Event) -> None:
         """Echoes and other transactions may have changed the same rows in between."""
@@ -90,7 +101,7 @@ class RowSteps:
             if wanted := self._wanted.get(event.resource):
                 table = self._tables[event.resource]
                 if (key := table.key_of(event)) is not None and key in wanted:
-                    row = self._row(event.resource, key)
+                    row = self._row_before(event, key)
                     if event.version is not None and event.version >= row.version:
                         _advance(row, event, table.values_of(event))
 
@@ -174,6 +185,14 @@ def _advance(row: Glance, event: Event, values: dict[str, Any]) -> None:
             row.seen[name] = max(row.last_seen(name), _time_of_write(row, name, event, values.get(name, True)))
     row.version, row.exists = event.version, not event.deleted
     row.known |= values
+
+
+def _writes_passed_by(event: Event, row: Glance) -> set[str]:
+    """Return the fields with a pending update whose place in the log is between the row's last event and this one."""
+    if event.version is None:
+        return set()
+    places = ((name, write.version) for name, write in row.pending.items() if write.version is not None)
+    return {name for name, place in places if row.version < place <= event.version}
 
 
 def _time_of_write(row: Glance, name: str, echo: Event, value: Any) -> Time:
