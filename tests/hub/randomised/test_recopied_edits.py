@@ -70,3 +70,40 @@ def test_a_busy_hub_lets_no_new_key_cascade_to_a_table_that_is_copied_again(star
     clock.sleep(5)
     assert rows_of(trial, "SELECT room, words FROM note") == [[("attic", "kept")]] * 2
     assert trial.dead_letters() == []
+
+
+def rename_and_confirm(trial, table, column, name):
+    """The hub cannot recognise a column that gets another name while its table is rebuilt."""
+    source = trial.source
+    ((definition,),) = source.run(f"SELECT sql FROM sqlite_master WHERE name = '{table}'")
+    source.run(f"CREATE TABLE new ({definition.partition('(')[2].replace(column, name)}")
+    source.run(f"INSERT INTO new SELECT * FROM {table}")
+    source.run(f"DROP TABLE {table}")
+    source.run(f"ALTER TABLE new RENAME TO {table}")
+    clock.sleep(10)
+    (question,) = trial.hub.conflicts()
+    trial.hub.resolve(question, "source")
+    clock.sleep(10)
+
+
+def test_a_new_key_is_followed_after_a_question_about_a_later_rename(start):
+    trial = start(ITEMS, "INSERT INTO item VALUES ('lamp', 1), ('desk', 2)")
+    source, copy = trial.sites
+    widen_key(source)
+    clock.sleep(0.5)  # the hub holds the table, and has yet to copy it again
+    copy.run("UPDATE item SET price = 3 WHERE name = 'desk'")
+    rename_and_confirm(trial, "item", "price", "cost")
+    expected = [("desk", 3, 1), ("lamp", 1, 1), ("lamp", 9, 2)]
+    assert rows_of(trial, "SELECT name, cost, place FROM item") == [expected] * 2
+    assert trial.hub.conflicts() == trial.dead_letters() == []
+
+
+def test_a_keyless_table_is_copied_again_after_a_question_about_a_later_rename(start):
+    trial = start("CREATE TABLE sale (tag text, size int)", "INSERT INTO sale VALUES ('a', 1), ('a', 1), ('b', 2)")
+    source, copy = trial.sites
+    source.run("ALTER TABLE sale ADD shop int DEFAULT 7")
+    clock.sleep(0.5)
+    copy.run("DELETE FROM sale WHERE tag = 'b'")
+    rename_and_confirm(trial, "sale", "size", "width")
+    assert rows_of(trial, "SELECT tag, width, shop FROM sale") == [[("a", 1, 7)] * 2] * 2
+    assert trial.hub.conflicts() == trial.dead_letters() == []

@@ -30,6 +30,7 @@ class Hold(Struct, frozen=True):
     table: str
     advice: str  # what a person can do
     lost_fields: tuple[str, ...] = ()  # see `keyless_copies.py` and `early_counters.py`
+    interrupted: Hold | None = None  # the hold that the table had when a question arose, which goes on after the answer
 
     @property
     def reason(self) -> Reason:
@@ -86,6 +87,12 @@ class Holds(Struct):
     lost_keys: list[LostKey] = []
     looks: int = 0  # how many have found a change
     mark: Any = None  # see `Identities`
+
+    def apart_from_questions(self, entity: str) -> Hold | None:
+        """Return the entity's hold, or the one that a question has interrupted."""
+        hold = self.held.get(entity)
+        is_for_question = hold and hold.condition in (conditions.RENAME.name, conditions.EMPTIED_COLUMN.name)
+        return hold.interrupted if hold and is_for_question else hold
 
 
 def load_holds(store: State, system: str) -> Holds:

@@ -440,13 +440,17 @@ class Tracker:
                 look.now[name] = replace(model, former_name=earlier.get(name, former))
 
     def _hold_for_answer(self, look: _Look, old: TableModel, present_name: str, doubts: list[Doubt]) -> None:
-        """The table keeps its earlier model, so that each look finds the same doubts."""
+        """The table keeps its earlier model, so that each look finds the same doubts.
+
+        That model already has the changes for which the table may be held, so no later look would find them again.
+        """
         look.now.pop(present_name, None)
         look.now[old.name], flows = old, look.flows[old.name]
         look.doubts |= dict.fromkeys(doubts, flows[0])
         condition = conditions.EMPTIED_COLUMN if all(each.is_of_values for each in doubts) else conditions.RENAME
         hold = Hold(condition.name, old.name, "`crdtsync hub conflicts list` shows the question.")
-        look.held |= dict.fromkeys((flow.entity for flow in flows), hold)
+        for flow in flows:
+            look.held[flow.entity] = replace(hold, interrupted=look.holds.apart_from_questions(flow.entity))
 
     def _take_changes(self, look: _Look, old: TableModel, new: TableModel, changes: list[Change]) -> None:
         for flow in look.flows.get(old.name, ()):
@@ -470,7 +474,7 @@ class Tracker:
             _replace_naming(look.namings, flow, naming)
             if changes and editing_copies(self._config, flow):
                 look.notes += notes_about(changes, old, new, flow, naming, self._store)
-            earlier = look.holds.held.get(flow.entity)
+            earlier = look.holds.apart_from_questions(flow.entity)
             hold = self._hold_for_new_copy(earlier, flow, changes, new)
             for rule in self._awaiting_models:
                 hold = hold or rule.hold_after(earlier, flow, changes, look.now[new.name])
