@@ -35,7 +35,7 @@ from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.stored import load_published, read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Outside, Screen, Withheld
-from crdtsync.hub.rules.storage_classes import StorageClasses
+from crdtsync.hub.rules.storage_classes import Nulls, StorageClasses
 from crdtsync.hub.stages.outbound.ignored_values import has_false_form
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot
@@ -446,10 +446,10 @@ def _is_stamped(mapper: ElementMapper, event: Event) -> bool:
 class Target(Side):
     """A system that the hub only writes.  It should have what the flow would write now."""
 
-    _classes: StorageClasses | None = None
+    _distinctions: Sequence[StorageClasses | Nulls] = ()  # which `same` does not make
 
     def begin_pass(self, connector: Connector) -> None:
-        self._classes = StorageClasses(connector, self.flow)
+        self._distinctions = StorageClasses(connector, self.flow), Nulls(connector, self.flow)
 
     def located(self, store: State, records: Records) -> Records:
         """A target does not tell the hub how it spells keys, so what a column's type does to them is undone here."""
@@ -511,7 +511,7 @@ class Target(Side):
         for name, (found, expected) in pairs.items():
             if name in stamps or self.flow.tolerates(name):
                 continue
-            if self._classes is not None and self._classes.differ(paths[name] if paths else name, found, expected):
+            if any(each.differ(paths[name] if paths else name, found, expected) for each in self._distinctions):
                 adaptations = []
             elif same(found, expected):
                 continue

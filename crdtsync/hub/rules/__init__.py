@@ -11,7 +11,7 @@
 | `subsets`         | selects the rows that a branch's database holds                         |
 | `triggers`        | finds which of an application's triggers need a guard                   |
 | `uncopied`        | names what a copy of a schema leaves out                                |
-| `storage_classes` | tells SQLite's text '7' from its number 7 and from its byte 0x37        |
+| `storage_classes` | tells SQLite's text '7' from its number 7, and JSON's null from NULL    |
 | `presence`        | says whether another node's system is away                              |
 | `roles`           | decides which node runs each system, and which one merges               |
 | `extension`       | defines where `commerce` extends the stages                             |

@@ -3,17 +3,22 @@
 Other systems return a value in the type of its column, so `sameness.same` takes the text '7' for the number 7 and for
 the byte 0x37.  In SQLite these are three values, which one column can hold side by side.  No column turns bytes into
 anything else or the reverse, and only a column with an affinity converts between text and numbers.
+
+`same` also takes JSON's null for SQL's NULL, which a JSON column of any database keeps apart.
 """
 
 from __future__ import annotations
 
+from collections.abc import Container
 from functools import cached_property
 from typing import Any
 
 from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
+from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.spec import Flow
@@ -38,6 +43,28 @@ class StorageClasses:
         if self._connector.system.type != "sqlite" or not self._connector.can("catalogue"):
             return None
         return self._connector.catalogue().table(self._flow.resource)
+
+
+class Nulls:
+    """Tells SQL's NULL from JSON's in any database.  It serves one pass, like `StorageClasses`."""
+
+    def __init__(self, connector: Connector, flow: Flow) -> None:
+        self._connector, self._flow = connector, flow
+
+    def differ(self, name: str, found: Any, written: Any) -> bool:
+        """Return whether a column has one null although it would have stored the other."""
+        is_other = (found is None and written is JSON_NULL) or (found is JSON_NULL and written is None)
+        return is_other and name in self._columns_with_both
+
+    @cached_property
+    def _columns_with_both(self) -> Container[str]:
+        """A JSON column that cannot be NULL gets JSON's null for it, and any other column gets NULL for that."""
+        connector, resource = self._connector, self._flow.resource
+        table = connector.catalogue().table(resource) if connector.can("catalogue") else None
+        names = [
+            column.name for column in (table.columns if table else ()) if column.kind == "json" and column.nullable
+        ]
+        return columns_with_json_null(connector.flows, resource, names, connector.keeps_json_null)
 
 
 def has_other_class(work: Work, flow: Flow, field: str, found: Any, written: Any) -> bool:

@@ -45,7 +45,7 @@ class RowForms:
         return {name: written[name] for name in names if self._differs(name, raw[name], data[name], written[name])}
 
     def _differs(self, name: str, raw: Any, found: Any, written: Any) -> bool:
-        """The `raw` value decides about JSON, since a table that is only written is not read in exact forms."""
+        """The `raw` value decides about JSON, since a table that is only written is not read as exact text."""
         if name not in self._json:
             return type(found) is type(written) is str and found != written
         if written is None:  # a column that cannot be NULL gets JSON's null for it

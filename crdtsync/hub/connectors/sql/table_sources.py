@@ -53,12 +53,16 @@ class TableSource:
 def columns_with_json_null(
     flows: Sequence[Flow], resource: str, columns: Iterable[str], keeps_json_null: Callable[[Flow], bool]
 ) -> dict[str, bool]:
-    """Those of a table's JSON columns that are read with `JSON_NULL`, each with whether also with `JsonText`."""
-    readers = [flow for flow in flows if flow.inbound and flow.resource == resource]
+    """Those of a table's JSON columns that are read with `JSON_NULL`, each with whether also with `JsonText`.
+
+    Verification reads a table that is only written, and needs the two nulls of its rows if it finds those by a key.
+    """
+    own = [flow for flow in flows if flow.resource == resource]
+    readers = [flow for flow in own if flow.inbound] or [flow for flow in own if not flow.is_keyless]
     if not (readers and all(map(keeps_json_null, readers))):
         return {}
     kept = (name for name in columns if all(passes_as_it_is(flow, name) for flow in readers))
-    return dict.fromkeys(kept, all(flow.keeps_json_text for flow in readers))
+    return dict.fromkeys(kept, all(flow.inbound and flow.keeps_json_text for flow in readers))
 
 
 def columns_read_as_text(flows: Sequence[Flow], resource: str, columns: Iterable[str]) -> list[str]:

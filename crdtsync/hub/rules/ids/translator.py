@@ -47,7 +47,7 @@ PAGES_AT_ONCE = 100  # of a cascade, whose ids are looked up together
 UNTRANSLATED = (
     "can", "has_json_null", "lists_records", "proves_absence", "data_epoch", "identity", "leave_mark", "catalogue",
     "put_back", "part_of", "count", "estimate", "triggers", "delivery_numbers", "without_foreign_keys",
-    "mirror_obstacle", "doubt_about_login", "close",
+    "mirror_obstacle", "doubt_about_login", "keeps_json_null", "close",
 )  # fmt: skip
 _RESULT_FIELDS = [field.name for field in dataclasses.fields(Result)]
 _before_event, _after_event = attrgetter(*_RESULT_FIELDS[:2]), attrgetter(*_RESULT_FIELDS[3:])  # `replace` is slow
