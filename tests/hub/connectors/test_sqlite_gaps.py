@@ -135,6 +135,7 @@ def create_triggers(db):
 MIGRATIONS = {
     "added column": lambda db: "ALTER TABLE products ADD COLUMN colour DEFAULT 'red'",
     "dropped column": lambda db: "ALTER TABLE products DROP COLUMN extra",
+    "unique index": lambda db: "CREATE UNIQUE INDEX i ON products (name)",  # REPLACE can remove rows for it unseen
     "dropped triggers": drop_triggers,
     "triggers off and on": lambda db: drop_triggers(db) + create_triggers(db),
     "reloaded with triggers": lambda db: f"DROP TABLE products; {PRODUCTS}; {create_triggers(db)}",
@@ -157,7 +158,7 @@ def test_a_migration_is_a_gap_of_its_table(db, migration, running):
 
 @pytest.mark.parametrize(
     "chore",
-    ["VACUUM", "ANALYZE", "CREATE TABLE scratch (a); DROP TABLE scratch", "CREATE UNIQUE INDEX i ON products (name)"],
+    ["VACUUM", "ANALYZE", "CREATE TABLE scratch (a); DROP TABLE scratch", "CREATE INDEX i ON products (name)"],
 )
 def test_a_chore_is_no_gap(db, chore):
     stream = db.stream()
