@@ -18,6 +18,7 @@ from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.records.claims import FOREIGN, Claims
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.row_moves import RowMoves, logged_rows, row_moves
+from crdtsync.hub.recovery.restored_hub import is_before_recovery
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due
@@ -100,12 +101,17 @@ class Moves:
                 part.results[key] = Result()
 
     def _written_earlier(self, keys: set[str]) -> set[str]:
-        """Return the keys whose rows have values that the log shows for them.  Any other row may be the copy's own."""
+        """Return the keys whose rows have values that the log shows for them.  Any other row may be the copy's own.
+
+        A restored hub asks about all of them, since the row may be one that it has moved there and forgotten.
+        """
         if not (keys := set(filter(self._planner.may_have, keys))):
             return set()
         mapper, writes = self._delivery.route.mapper, []
         changes = (change for each in self._pages for change in each.page.changes_of(keys, each.start))
         for change, values in logged_rows(changes):
+            if is_before_recovery(self._store.rows, change.version / 1e6):
+                continue
             selected = mapper.select(values)
             item = item_for(mapper, change.key, Published(change.version, values=values), selected, selected)
             if item is not None and not item.error:
