@@ -73,7 +73,8 @@ def test_a_restored_row_that_blocks_a_change_of_key_is_reported_and_does_not_spr
 
 
 @pytest.mark.parametrize("is_shown_later", [True, False])
-def test_an_edit_in_a_lost_log_follows_an_equal_value_that_the_log_has_shown_later(start, is_shown_later):
+def test_an_edit_in_a_lost_log_follows_the_value_that_both_databases_had_set(start, is_shown_later):
+    """Only the source has left the base, whichever database set that value last."""
     trial = start(ITEMS, "INSERT INTO item VALUES (1, 'red', 10)")
     source, copy = trial.sites
     trial.hub.stop()
@@ -87,8 +88,8 @@ def test_an_edit_in_a_lost_log_follows_an_equal_value_that_the_log_has_shown_lat
     source.run("UPDATE item SET price = 5")
     backups.remove_log(source, "source")
     trial.start_hub()
-    assert rows_of(trial, EVERYTHING) == [[(1, "blue", 5)], [(1, "blue", 5 if is_shown_later else None)]]
-    assert len(trial.hub.conflicts()) == (not is_shown_later)
+    assert rows_of(trial, EVERYTHING) == [[(1, "blue", 5)]] * 2
+    assert not trial.hub.conflicts()
 
 
 NOTES = "words text, size int, colour text"
