@@ -31,7 +31,7 @@ from crdtsync.hub.recovery.open_gaps import OpenGap
 from crdtsync.hub.recovery.proofs import Compared, Proofs, Values, unique_keys
 from crdtsync.hub.safety.verification.passes import Job
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.logs.change_log import Entry
+from crdtsync.hub.store.logs.change_log import Change, Entry
 from crdtsync.hub.store.logs.verifications import Rollback
 from crdtsync.hub.store.state import State
 
@@ -52,6 +52,11 @@ class _Step(NamedTuple):
     name: str
     old: Any
     new: Any
+
+
+class Finding(NamedTuple):
+    rollback: Rollback
+    newcomers: set[str]  # the keys of the latest records that the load has removed, and that new rows have taken since
 
 
 class LoadedTable:
@@ -89,10 +94,10 @@ class LoadedTable:
         names = (name for name in values if self._generates_keys or self._side.route.rules.policies.get(name) != "sum")
         self._has_had[key] = {name: name not in row for name in names}
 
-    def judge(self, log: Iterable[Entry]) -> tuple[Rollback, set[str]]:
-        """Also return the keys of removed records that new rows have taken.  `log` is the entity's, oldest first."""
+    def judge(self, log: Iterable[Entry]) -> Finding:
+        """`log` has the entity's changes, oldest first."""
         if not (self._rows or self._missing):
-            return "", set()
+            return Finding("", set())
         steps = deque((step for entry in log for step in self._steps(entry)), STEPS_MAX)
         steps.reverse()
         absent = set(self._comparison.unlisted(list({step.key for step in steps})))
@@ -112,7 +117,7 @@ class LoadedTable:
                 break
             if undone > LEAD * counts["kept"] and (undone > counts["removed"] or not is_mostly_new):
                 rollback = "partial"
-        return rollback, newcomers
+        return Finding(rollback, newcomers)
 
     def doubt_about_ids(self, job: Job, *, is_whole: bool) -> str:
         """Return "" if the rows prove that they have kept their local ids.  `reused_ids.py` sees only a log's inserts.
@@ -156,13 +161,19 @@ class LoadedTable:
         change = entry.change
         is_own, is_earlier = change.system == self._side.flow.system, entry.committed < self._gap.loaded_at
         start = (change.transaction or change.time, is_own, is_earlier, change.key)
-        if change.kind in ("create", "rename", "delete"):
-            yield _Step(*start, EXISTS, change.kind == "delete", change.kind != "delete")
-        has_values = change.kind in ("update", "delete") and change.movement is None
-        for name, old in (change.old or {}).items() if has_values else ():  # a field that a migration added has none
-            new, is_needed = (change.new or {}).get(name), name in self._rows.get(change.key, ())
+        if change.kind in ("create", "rename"):
+            yield _Step(*start, EXISTS, False, True)
+        elif change.kind == "delete":
+            yield _Step(*start, EXISTS, True, False)
+        for name, old, new in self._values(change):
+            is_needed = name in self._rows.get(change.key, ())
             if change.kind == "update" or is_needed:
                 yield _Step(*start, name, *((old, new) if is_needed else (hash(repr(old)), hash(repr(new)))))
+
+    def _values(self, change: Change) -> Iterator[tuple[str, Any, Any]]:
+        """Yield the name, old value and new value of each field.  One that a migration has added has no old value."""
+        if change.kind in ("update", "delete") and change.movement is None:
+            yield from ((name, old, (change.new or {}).get(name)) for name, old in (change.old or {}).items())
 
     def _moments(self, steps: Iterable[_Step], unseen: set[str]) -> Iterator[Counter[Outcome]]:
         """For the moment before each transaction, the latest first, say what has become of the changes since.

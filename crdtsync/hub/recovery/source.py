@@ -217,7 +217,8 @@ class SourceRecovery(SourcePass):
 
     def _judge_load(self, missing: list[str] | None) -> None:
         """Call it before any row is taken.  The keys of the `missing` records are known once the listing has ended."""
-        is_first, self._is_load_unjudged, pipeline = self._is_load_unjudged, False, self._job.pipeline
+        pipeline, is_first = self._job.pipeline, self._is_load_unjudged
+        self._is_load_unjudged = False
         table = LoadedTable(pipeline.state, self._comparison, self._gap, self._missed + self._unknown, missing or ())
         log = pipeline.change_log.entries(self._flow.entity) if is_first or missing is not None else ()
         rollback, newcomers = table.judge(log)

@@ -30,7 +30,7 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.site_renames import position
 from crdtsync.hub.store.state import State
 
-ANY_CHILD: Name = ("", "")
+ANY_CHILD: Name = ("", "")  # stands in for a child, so that a row is judged as a parent
 
 HeldKeys = Callable[[str], Iterable[str]]  # takes an entity, and returns the keys of the rows that the site was given
 
