@@ -28,7 +28,9 @@ AREAS = {
     "system": Area(under("tests", "system"), servers="namespaces"),
     "tools": Area(under("tests", "devtools"), servers="bucardo debezium pgloader valgrind"),
     "hub": Area(["tests/hub"], servers="kubernetes minio mysql"),
-    "connectors": Area(["tests/hub/connectors"], servers="arcadedb debezium flink mariadb11 minio mysql mysql9 spark"),
+    "connectors": Area(
+        ["tests/hub/connectors"], servers="arcadedb debezium flink mariadb11 minio mysql mysql9 postgis spark"
+    ),
     "databases": Area(
         under(
             "tests/hub",
