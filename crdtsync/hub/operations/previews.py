@@ -26,7 +26,7 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     """
     if (row["kind"], row["status"]) == (held_rows.KIND, "open") and is_about_flow(row):
         return _with_held_rows(store, row)
-    if is_about_flow(row) and row.get("incident") and row["status"] == "open" and row["kind"] != "reused":
+    if row["kind"] in ("deletions", "restore") and row.get("incident") and row["status"] == "open":
         work, links = Work(store), next((f.links for f in hub.flows if f.name == row["flow"] and f.two_way), "")
         current = [_still_at_stake(work, row, side, links) for side in row["sides"]]
         return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], current, strict=True)]}

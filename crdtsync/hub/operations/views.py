@@ -267,7 +267,7 @@ def shown_conflict(row: Row, *, personal: bool) -> Row:
     """A stored conflict as operators get it."""
     sides = [
         {"system": side["system"], "value": shown(side["value"], personal=personal), "time": instant(side["time"])}
-        | {name: shown(side[name]) for name in ("results", "more") if name in side}
+        | {name: shown(side[name]) for name in ("results", "more", "can_last") if name in side}
         for side in row["sides"]
     ]
     times = {name: instant(row[name]) for name in ("time", "deadline", "closed")}

@@ -8,9 +8,13 @@ import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations import views
 from crdtsync.web.server import serve_http
+from tests.hub.conftest import hub  # noqa: F401
 from tests.hub.helpers import ready, until
+from tests.hub.ids import databases
+from tests.hub.ids.test_reused_ids import question, reload_lines, sync_lines
 from tests.hub.lost_updates.sites import Sites
 from tests.hub.plan.planning import Site
+from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.stock.test_restored_hub import FILE
 from tests.hub.whole_databases.databases import SQLite, has
 from tests.web.console.tab import HOSTILE, Tab
@@ -66,6 +70,24 @@ def test_the_overview_leads_to_the_rows_that_wait_and_to_their_answers(browser, 
         answer = next(views.conflict_log(running.pipeline.state, status="resolved"))
         assert (answer["winner"], answer["is_always"]) == ("erp", True)
         assert not tab.errors
+
+
+@pytest.mark.threads
+def test_either_answer_about_reused_ids_can_hold_for_always(browser, hub, postgres_dsn, tmp_path):  # noqa: F811
+    office, branch = databases.SQLite("office", tmp_path), databases.Postgres("branch", postgres_dsn)
+    running = sync_lines(hub, office, branch)
+    reload_lines(running, branch, "product = product || 'x'")
+    id, store = question(running)["id"], running.pipeline.state
+    with serve_http(store.node, "127.0.0.1:0", hub=running) as server, browser.new_context() as context:
+        tab = Tab(context.new_page())
+        tab.page.goto(f"{server.url}/#/conflicts/{id}")
+        tab.page.get_by_label("They become new records").check()
+        tab.page.get_by_label("Always choose this answer").check()
+        tab.page.get_by_label("Reason").fill("The nightly job")
+        tab.click("Resolve", "button")
+        until(lambda: views.conflict(store, id)["status"] == "resolved")
+        answer = views.conflict(store, id)
+        assert (answer["winner"], answer["is_always"]) == ("new", True)
 
 
 def test_a_column_becomes_a_counter_and_its_refused_total_gets_a_level(browser, tmp_path):

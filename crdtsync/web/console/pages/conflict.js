@@ -132,9 +132,13 @@ function form(row, bucket) {
   const isCount = ["negative", "unexplained"].includes(row.kind);
   const radio = (side) => h("input", { type: "radio", name: "side", value: side, required: true, checked: !sides.length });
   const chooseOwn = (event) => ([...event.target.form.querySelectorAll("[name=side]")].at(-1).checked = true);
-  // `always` goes only with the first side, which is the system's.
-  const chooseFirst = (event) => event.target.checked && (event.target.form.querySelector("[name=side]").checked = true);
-  const onchange = ({ target }) => row.always && target.value !== sides[0].system && (target.form.elements.always.checked = false);
+  // The sides that can go with `always`. Unless they say otherwise, that is only the first.
+  const lasting = sides.filter((side, index) => side.can_last ?? index === 0).map((side) => side.system);
+  const chooseLasting = ({ target }) => {
+    const { side } = target.form.elements;
+    if (target.checked && !lasting.includes(side.value)) side.value = lasting[0];
+  };
+  const onchange = ({ target }) => row.always && !lasting.includes(target.value) && (target.form.elements.always.checked = false);
   const onsubmit = action(async (element) => {
     const { side, text, reason, always } = Object.fromEntries(new FormData(element));
     if (!side && !text) throw new Error("Enter the value to keep.");
@@ -150,8 +154,8 @@ function form(row, bucket) {
       !isAboutMany(row) && h("label.side-value", h("span.source", radio(""), isCount ? "Counted level" : "Another value"),
         h("input", { name: "text", "aria-label": "Value", autocomplete: "off", oninput: chooseOwn }),
         isCount && h("span.muted", "A count made now. The level becomes exactly this."))),
-    row.always && h("label.always", h("input", { type: "checkbox", name: "always", onchange: chooseFirst }),
-      h("span", h("strong", `Always choose ${sides[0].system}. `), row.always)),
+    row.always && h("label.always", h("input", { type: "checkbox", name: "always", onchange: chooseLasting }),
+      h("span", h("strong", `Always choose ${lasting.length > 1 ? "this answer" : lasting[0]}. `), row.always)),
     h("div.filters",
       h("label.field", h("span.label", "Reason"),
         h("input", { name: "reason", required: true, maxlength: 2000, placeholder: "Why this is right", autocomplete: "off" })),
