@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.catalogue import Column
-from crdtsync.hub.rules.migrations.models import digest_of_fill
+from crdtsync.hub.rules.migrations.models import RebuiltColumn, digest_of_value
 from crdtsync.hub.rules.migrations.values import is_constant_default
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.store.links import assumptions
@@ -15,6 +15,7 @@ from tests.hub.clock import clock
 
 orders = pytest.mark.parametrize("order", ["ab", "ba"])
 ALL_COLUMNS = {"a": "both\nall_columns = true", "b": "both\nall_columns = true"}
+ONLY_PLAIN = {"y": RebuiltColumn(digest_of_value("plain"))}
 
 
 def column(default="", **details):
@@ -96,22 +97,41 @@ def test_what_the_later_migration_has_filled_in_loses_even_if_it_has_dropped_the
 @orders
 @pytest.mark.parametrize("rebuilt", "ab")
 @pytest.mark.parametrize(("a", "b"), [("gold", "plain"), ("plain", "gold")])
-def test_a_rebuilds_fill_also_counts_as_the_default_that_a_server_has_dropped(driven, order, rebuilt, a, b):
+def test_a_value_that_may_be_a_fill_replaces_no_other_without_a_question(driven, order, rebuilt, a, b):
     hub = driven()
     hub.a.put("K", x=1)
     hub.sync()
     for name in "ab":
         clock.sleep(1)
-        fills = {"y": digest_of_fill("plain")} if name == rebuilt else {}
-        getattr(hub, name).migrate(column(), added_at={"y": clock.time()}, fills=fills)
+        history = {"rebuilt_columns": ONLY_PLAIN} if name == rebuilt else {}
+        getattr(hub, name).migrate(column(), added_at={"y": clock.time()}, **history)
     backfill(hub, order, a=a, b=b)
-    assert hub.records["K"]["y"] == "gold"
+    hub.sync()
+    if {"a": a, "b": b}[rebuilt] == "gold":  # which has replaced what all rows had
+        hub.assert_everywhere(K={"x": 1, "y": "gold"})
+    else:
+        assert (hub.a.rows["K"]["y"], hub.b.rows["K"]["y"], len(hub.open_conflicts)) == (a, b, 1)
+
+
+@pytest.mark.parametrize("is_logged", [True, False])
+def test_a_servers_fill_that_an_update_shows_before_the_rebuild_replaces_no_value(driven, is_logged):
+    hub = driven(rows={"K": {"x": 1}})
+    hub.b.migrate(Column("x", "integer", dialect="sqlite"))
+    hub.a.migrate(column(dialect="postgres"), added_at={"y": clock.time()})
+    hub.a.read(hub.a.put("K", x=2, y="plain"))
+    hub.b.migrate(column(dialect="sqlite"), added_at={"y": clock.time()}, rebuilt_columns={"y": RebuiltColumn()})
+    if is_logged:
+        hub.b.read(hub.b.put("K", y="gold"))
+    else:
+        hub.b.backfill(K={"x": 1, "y": "gold"})
+    hub.sync()
+    assert (hub.b.rows["K"]["y"], len(hub.open_conflicts)) == ("gold", 1)
 
 
 def test_a_fill_that_a_later_update_shows_is_no_edit(driven):
     hub = driven(rows={"K": {"x": 1}})
     hub.a.read(hub.a.put("K", y="gold"))
-    hub.b.migrate(column(), added_at={"y": clock.time()}, fills={"y": digest_of_fill("plain")})
+    hub.b.migrate(column(), added_at={"y": clock.time()}, rebuilt_columns=ONLY_PLAIN)
     hub.b.read(hub.b.put("K", x=2, y="plain"))
     assert hub.records["K"] == {"x": 2, "y": "gold"}
 

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
-from crdtsync.hub.kit.migrations import BlankColumn, Identities, TableIdentity
+from crdtsync.hub.kit.migrations import BlankColumn, FirstValues, Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
 
 OWN_PREFIXES = ("crdtsync_", "_crdtsync")  # of the names of the tables that the hub keeps for itself
@@ -235,8 +235,8 @@ class Catalogue(Protocol):
         """Return the columns that may have been dropped and added again, if their `identities` would not show that."""
         return []
 
-    def usual_value(self, table: str, column: str) -> Any:
-        """Return a new column's most frequent value as an event has it, if several or all rows have it.  Else None.
+    def first_values(self, table: str, column: str) -> FirstValues | None:
+        """Describe a column that a rebuild has added.  Return None if no row has a value in it.
 
         Override it if the first writes to a new column can be missing from the log.
         """

@@ -30,6 +30,13 @@ class BlankColumn(NamedTuple):
     is_in_unchanged_row: Callable[[Mapping[str, Any], float], bool]
 
 
+class FirstValues(NamedTuple):
+    """Describes what a column has in all rows of a rebuilt table, at the hub's first look."""
+
+    only_value: Any  # as an event has it, or None if the rows differ
+    is_time_of_rebuild: bool = False  # several rows have it, and the rebuild may have run at that time
+
+
 class Migrating(Exception):
     """The flows have outdated names.  The stream ends without its present page, and starts again with the new ones."""
 

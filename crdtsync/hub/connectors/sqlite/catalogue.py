@@ -17,7 +17,7 @@ from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
 from crdtsync.hub.connectors.sqlite import details, fitting, guards, migrations, object_writer, objects, rules, values
 from crdtsync.hub.connectors.sqlite.alterations import SQLiteAlterations
 from crdtsync.hub.connectors.sqlite.blank_columns import BlankColumns
-from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
+from crdtsync.hub.connectors.sqlite.change_table import NOW, ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_definition
 from crdtsync.hub.connectors.sqlite.installation import Installation, is_current
@@ -34,13 +34,14 @@ from crdtsync.hub.kit.catalogue import (
     SchemaRefused,
     TableDefinition,
 )
-from crdtsync.hub.kit.migrations import BlankColumn, Identities, TableIdentity
+from crdtsync.hub.kit.migrations import BlankColumn, FirstValues, Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
+from crdtsync.hub.mapping.sameness import seconds_of
 from crdtsync.hub.spec import Flow
 from crdtsync.support.portable.files import open_private
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
-SAMPLED_ROWS = 1000
+LOCK_WAIT_SECONDS = 60  # for which others may still write after a migration has read the clock
 # The first pattern that occurs in a declared type gives its kind.
 KINDS: list[tuple[str, ColumnKind]] = [
     (r"^BOOL(EAN)?$", "boolean"),
@@ -211,12 +212,21 @@ class SQLiteCatalogue(Catalogue):
     def blank_columns(self, table: str, key: Sequence[str], *, is_rebuilt: bool) -> list[BlankColumn]:
         return list(BlankColumns(self._database, self._system, table, key).find(is_rebuilt=is_rebuilt))
 
-    def usual_value(self, table: str, column: str) -> Any:
-        sample = f"SELECT {quote(column)} AS value FROM {quote(table)} LIMIT {SAMPLED_ROWS}"
-        is_usual = f"count(*) > 1 OR count(*) = (SELECT count(*) FROM ({sample}))"
-        query = f"SELECT value FROM ({sample}) GROUP BY 1 HAVING {is_usual} ORDER BY count(*) DESC LIMIT 1"
+    def first_values(self, table: str, column: str) -> FirstValues | None:
         with self._database.reading() as db:
-            return values.record([column], [db.one(query)], layout_of(db, table).kinds)[column]
+            found = db.rows(f"SELECT DISTINCT {quote(column)} COLLATE BINARY FROM {quote(table)} LIMIT 2")
+            if len(found) > 1:
+                return FirstValues(None)
+            if not found or found[0][0] is None:
+                return None
+            layout = layout_of(db, table)
+            value = values.record([column], found[0], layout.kinds)[column]
+            time = seconds_of(value) if _column(layout, column).kind == "datetime" else None
+            last_read = ChangeTable(db, self._system).pruned()  # the stream reads on only after this look
+            if time is None or last_read is None or not db.rows(f"SELECT 1 FROM {quote(table)} LIMIT 1 OFFSET 1"):
+                return FirstValues(value)
+            earliest = last_read.milliseconds / 1000 - LOCK_WAIT_SECONDS
+            return FirstValues(value, is_time_of_rebuild=earliest <= time <= db.one(f"SELECT {NOW}"))
 
     def switch(self) -> SQLiteSwitch:
         return SQLiteSwitch(self, self._database)

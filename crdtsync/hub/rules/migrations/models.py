@@ -19,6 +19,13 @@ MODELS = state.ROOT + "table-models/"  # + system/digest of the name: a `TableMo
 SEEN = state.ROOT + "seen-tables/"  # + system/digest: what release 0.4 has stored in their place
 
 
+class RebuiltColumn(Struct, frozen=True):
+    """Keeps the `FirstValues` of a column that a rebuild has added without a default."""
+
+    digest: str = ""  # the `digest_of_value` that all rows had, or empty if they differed
+    is_time_of_rebuild: bool = False
+
+
 class TableModel(Struct):
     """It is stored as a dict."""
 
@@ -35,7 +42,7 @@ class TableModel(Struct):
     returned_columns: list[str] = []  # that were dropped and added again, perhaps by an older dump
     replaced_columns: list[str] = []  # likewise, between two looks
     outlived_columns: list[str] = []  # the dropped ones that a younger column has outlived, which no older dump does
-    fills: dict[str, str] = {}  # by column, a `digest_of_fill` of what a rebuild has given it in place of a default
+    rebuilt_columns: dict[str, RebuiltColumn] = {}  # by name, unless all rows had NULL in it
 
     @property
     def name(self) -> str:
@@ -50,7 +57,7 @@ class TableModel(Struct):
         return bool(self.identity and earlier.identity and self.identity.table == earlier.identity.table)
 
 
-def digest_of_fill(value: Any) -> str:
+def digest_of_value(value: Any) -> str:
     """The value itself may be personal.  A flow that translates it back may give it another type."""
     return state.short_digest(key_text(value))
 

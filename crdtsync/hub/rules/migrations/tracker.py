@@ -42,8 +42,9 @@ from crdtsync.hub.rules.migrations.keyless_copies import KeylessCopies
 from crdtsync.hub.rules.migrations.losses import losses_by
 from crdtsync.hub.rules.migrations.lost_keys import Migration, SystemKeys, lost_after
 from crdtsync.hub.rules.migrations.models import (
+    RebuiltColumn,
     TableModel,
-    digest_of_fill,
+    digest_of_value,
     former_names_of_release,
     load_model,
     load_models,
@@ -349,7 +350,7 @@ class Tracker:
             look = _Look(before, now, flows, holds, list(namings))
             with one_look(catalogue):
                 self._compare(look, catalogue if mark != holds.mark else None)
-            self._note_fills(look, catalogue)
+            self._note_rebuilt_columns(look, catalogue)
             self._hold_for_references(look)
             self._hold_for_shared_keys(look, catalogue)
             self._changing = frozenset(each.entity for each in look.namings if each not in namings)
@@ -399,15 +400,16 @@ class Tracker:
             kept = {*look.flows, *(tables.names[name] for name in look.flows if name in tables.names)}
             look.now = {name: model for name, model in look.now.items() if name in kept}
 
-    def _note_fills(self, look: _Look, catalogue: Catalogue) -> None:
+    def _note_rebuilt_columns(self, look: _Look, catalogue: Catalogue) -> None:
         """A rebuild can give a new column one value in all rows, and declare no default.  Django's does."""
         for name, changes in look.changes.items():
             model = look.now.get(name)
             if model and not model.continues(look.before[name]) and any(map(self._config.two_way, look.flows[name])):
                 added = {each.name for each in changes if each.kind is Kind.COLUMN_ADDED}
                 for column in added - {each.name for each in model.table.columns if each.has_default}:
-                    if (value := catalogue.usual_value(name, column)) is not None:
-                        model.fills[column] = digest_of_fill(value)
+                    if (first := catalogue.first_values(name, column)) is not None:
+                        digest = "" if first.only_value is None else digest_of_value(first.only_value)
+                        model.rebuilt_columns[column] = RebuiltColumn(digest, first.is_time_of_rebuild)
 
     def _hold_for_references(self, look: _Look) -> None:
         """A column that a migration adds is left to `new_tables`, which lists it and reads its values again."""
@@ -611,7 +613,7 @@ def _continued(
     renamed = {each.former: each.name for each in changes if each.kind is Kind.COLUMN_RENAMED}
     added_at = {renamed.get(name, name): at for name, at in old.added_at.items()}
     added_at |= {each.name: time for each in changes if each.kind in (Kind.COLUMN_ADDED, Kind.COLUMN_REPLACED)}
-    fills = {renamed.get(name, name): fill for name, fill in old.fills.items()}
+    rebuilt = {renamed.get(name, name): each for name, each in old.rebuilt_columns.items()}
     replaced = [*old.replaced_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_REPLACED)]
     returned = [*(renamed.get(name, name) for name in old.returned_columns), *old.dropped_columns]
     outlived = [*old.outlived_columns, *_outlived(old, changes)]
@@ -624,7 +626,7 @@ def _continued(
         dropped_columns=[name for name in dropped if name not in new.columns][-DROPPED_MAX:],
         new_columns=[name for name in added if name in new.columns],
         added_at={name: at for name, at in added_at.items() if name in new.columns},
-        fills={name: fill for name, fill in fills.items() if name in new.columns},
+        rebuilt_columns={name: each for name, each in rebuilt.items() if name in new.columns},
         returned_columns=[name for name in new.columns if name in returned],
         replaced_columns=[name for name in new.columns if name in replaced],
         outlived_columns=[name for name in outlived if name not in new.columns][-DROPPED_MAX:],

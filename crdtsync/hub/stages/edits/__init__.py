@@ -22,6 +22,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `reused_keys`          | recognises a new row under a deleted record's key in a backfill   |
 | `echoes`               | dates the writes that the hub knows only from their echoes        |
 | `defaults`             | dates a column's default so that it loses to a user's value       |
+| `fills`                | dates what a rebuild may have filled into a new column            |
 | `returning_fields`     | keeps an echo from hiding an edit of a field that was left out    |
 | `openings`             | separates a sum's value at the start from the changes of it       |
 | `slow_reads`           | leaves out of a poll what the hub has replaced since it began     |

@@ -16,21 +16,14 @@ In a row that the hub has inserted, it also loses to a NULL that the original ro
 SQLite logs a new column only once the hub has noticed it.  What the application writes until then is found without a
 time, and still beats another database's default.
 
-Where a rebuild has filled a column in without declaring a default, the value that was then most frequent counts as one,
-however late a flow reads the column.  Somebody has entered any other value, but a flow that has left the column out
-cannot tell when.  A person is therefore asked if another database has a different value that is no default.
-
-Such a fill is only inferred: the application may have overwritten most rows before the hub looked.  The same migration
-gives all databases the same value, unless that is the present time.  So if another has a different fill or default, a
-person is asked where rows differ.
+`fills.py` has the rules for a column that a rebuild has filled in without declaring a default.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Any
 
-from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Column
@@ -39,10 +32,11 @@ from crdtsync.hub.mapping.sameness import is_stamp
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.defaults import is_default, value_in_table
-from crdtsync.hub.rules.migrations.models import digest_of_fill, model_in
+from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.rules.migrations.recopies import is_created_by_hub
-from crdtsync.hub.rules.migrations.values import constant_in, is_constant_default
+from crdtsync.hub.rules.migrations.values import is_constant_default
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.edits.fills import Fills, column_name, time_of_first_value
 from crdtsync.hub.store.links import assumptions, corrections
 from crdtsync.hub.store.links.edit import (
     BLANK,
@@ -52,14 +46,12 @@ from crdtsync.hub.store.links.edit import (
     Snapshot,
     Time,
     just_after,
-    number_in,
     time_of,
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.links.marks import Basis
 
 CLOCKS = ("CURRENT_TIMESTAMP", "CURRENT_DATE")
-TIMES = ("datetime", "date")  # the kinds of column that a migration may fill with the time at which it runs
 
 
 class Defaults:
@@ -70,6 +62,7 @@ class Defaults:
         self._route, self._flow, self._writer = route, route.flow, writer
         self._routes = {each.flow.system: each for each in routes if each.flow.inbound and each.exact}
         self._readers = {system: each.flow for system, each in self._routes.items()}
+        self._fills = Fills(route, self._routes.values())
 
     def assume_in_returned_columns(
         self, work: Work, record: Record, link: Link, snapshot: Snapshot, row: Mapping[str, Any]
@@ -131,11 +124,20 @@ class Defaults:
                 mark_as_first_value(record, link, name)
 
     def backdate_filled(
-        self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str], *, may_be_unlogged: bool
+        self,
+        work: Work,
+        record: Record,
+        link: Link,
+        arrival: Arrival,
+        edited: list[str],
+        new_fields: Set[str],
+        *,
+        may_be_unlogged: bool,
     ) -> None:
         """Date the first values of a column that a migration has added to a known row.
 
         They `may_be_unlogged` until every row has been read since the migration.  A later value is an edit.
+        The row has never shown the `new_fields` before, not even with NULL.
         """
         for name in (link.edits.keys() & edited) - link.written.keys():
             edit, policy = link.edits[name], self._route.rules.policies.get(name, "lww")
@@ -145,28 +147,19 @@ class Defaults:
             if column is None or added_at == NEVER:
                 continue
             value = value_in_table(work.state, self._flow, column, arrival.event.data)
-            fills, is_undated = self._fills(work, name), edit.time <= INITIAL
-            own_fill = fills.get(self._flow.system)
-            if fills:  # the same migration has probably run in a database that shows no fill
-                is_filled = digest_of_fill(value) in (fills.values() if is_undated else [own_fill])
-            else:  # a framework may drop the default after it has used it
-                is_filled = is_undated and _is_copy(link) and self._had_column_before(work, name, added_at)
             may_be_default = _may_be_default(column, value, link.created_at, arrival.origin.received)
-            may_be_fill = is_undated or is_filled or _is_fill(column, value)
             lacked_triggers = may_be_unlogged and column.dialect == "sqlite"  # while it altered the table
             if may_be_unlogged and may_be_default and self._yields_to_original(work, record, link, name):
                 _mark_in_copy(record, link, name, column, value)
-            elif may_be_fill and column.kind not in TIMES and self._is_contradicted(work, name, fills):
-                self._doubt_first_values(work, record, link, name, arrival.origin.received)
             elif lacked_triggers and not may_be_default and self._replaces_default(work, record, name, edit.value):
                 after = record.merged.time_of(name)
                 corrections.date_edit(link, name, max(edit.time, just_after(after)), after=after)
-            elif is_filled or _is_fill(column, value):
+            elif _is_fill(column, value):
                 mark_as_first_value(record, link, name)
-            elif lacked_triggers and is_undated and fills:
-                corrections.date_edit(link, name, just_after(record.merged.deleted_at))
-            elif own_fill and not lacked_triggers:
-                corrections.mark(link, name, Basis.FOUND, max(edit.time, _time_of_first_value(record)))
+            elif name in new_fields and self._fills.may_meet_fill(work, name, column, edit):
+                self._fills.date(work, record, link, name, value)
+            elif edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at):
+                mark_as_first_value(record, link, name)  # a framework may drop the default after it has used it
 
     def _replaces_default(self, work: Work, record: Record, field: str, value: Any) -> bool:
         """Return whether the record has only the default of a migration or its insert, and the value is another."""
@@ -179,35 +172,6 @@ class Defaults:
         if column is None or is_default(work.state, route, column, field, {**merged.values, field: value}):
             return False  # a rebuild can fill it in without declaring it
         return is_default(work.state, route, column, field, merged.values)
-
-    def _fills(self, work: Work, field: str) -> dict[str, str]:
-        """Return, by system, the digest of the value with which a rebuild has filled a field's column."""
-        fills = {}
-        for system, flow in self._readers.items():
-            model = model_in(work.cached, system, flow.resource)
-            for name, fill in model.fills.items() if model else ():
-                if field in sql.fields_from(flow, [name]):
-                    fills[system] = fill
-        return fills
-
-    def _is_contradicted(self, work: Work, field: str, fills: Mapping[str, str]) -> bool:
-        """Return whether one database's fill differs from another's fill or default."""
-        if len(set(fills.values())) != 1:
-            return bool(fills)
-        fill, *_ = fills.values()
-        columns = (_added_column(work, flow, field)[0] for system, flow in self._readers.items() if system not in fills)
-        defaults = (constant_in(column.default) for column in columns if column and column.default)
-        return any(fill not in (digest_of_fill(each), digest_of_fill(number_in(each))) for each in defaults)
-
-    def _doubt_first_values(self, work: Work, record: Record, link: Link, field: str, now: Time) -> None:
-        """Mark a value as found, and with it those that have counted as defaults.  `recovery/undated.py` then asks."""
-        corrections.mark(link, field, Basis.FOUND, now)
-        writes_all_links = work.entity(record.entity).layout.renames
-        for route in self._routes.values() if writes_all_links else ():
-            other = work.link(record, route.link_prefix)
-            if other.basis(field, time_of(other.edits.get(field))) is Basis.DEFAULT:
-                corrections.mark(other, field, Basis.FOUND)
-                record.dirty[route.link_prefix] = route.rules
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL."""
@@ -267,7 +231,7 @@ def _column_at(work: Work, flow: Flow, field: str, time: Time) -> Column | None:
 
 def _added_column(work: Work, flow: Flow, field: str) -> tuple[Column | None, Time]:
     """Return a field's column, and when a migration has added it, if one has."""
-    name = column_of(flow.map[field]) if field in flow.map else flow.column_for(field)
+    name = column_name(flow, field)
     model = model_in(work.cached, flow.system, flow.resource)
     return (None, NEVER) if model is None else (model.table.column(name), model.added_at.get(name, NEVER))
 
@@ -302,10 +266,4 @@ def _mark_before_migration(work: Work, record: Record, link: Link, name: str, co
 
 
 def mark_as_first_value(record: Record, link: Link, name: str) -> None:
-    corrections.mark(link, name, Basis.DEFAULT, _time_of_first_value(record))
-
-
-def _time_of_first_value(record: Record) -> Time:
-    """It follows the nulls, and any deletion of the record, which voids earlier edits."""
-    deleted_at = record.merged.deleted_at
-    return INITIAL if deleted_at == NEVER else just_after(deleted_at)
+    corrections.mark(link, name, Basis.DEFAULT, time_of_first_value(record))

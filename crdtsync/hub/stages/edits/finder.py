@@ -12,7 +12,7 @@ An edit is a difference from the link that nothing else explains.  So the link f
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -88,6 +88,7 @@ class Sighting:
     has_returned: bool = False  # such a row was created after its record's deletion
     is_new_echo: bool = False
     filled: set[str] = field(default_factory=set)  # see `Defaults.filled_before_echo`
+    new_fields: Set[str] = frozenset()  # those that a row shows for the first time, if the hub also writes it
     edited: list[str] | None = None  # None if the snapshot adds nothing to the link
 
 
@@ -245,6 +246,8 @@ class EditFinder:
             amounts = {name: snapshot[name] - link.known[name] for name in changed}
             rules = self._differences.book(work, record, amounts, arrival, rules)
         stale = self._flow.local_deletes and snapshot[EXISTS] and self._has_outlived_row(sighting)
+        if self.writer is not None:
+            sighting.new_fields = snapshot.keys() - link.known.keys()
         edited = observe(
             link, rules, snapshot, arrival.version, arrival.time, current=current, baseline=baseline, stale=stale
         )
@@ -305,15 +308,15 @@ class EditFinder:
 
     def _date_first_values(self, sighting: Sighting, edited: list[str]) -> None:
         work, record, link, arrival = sighting.work, sighting.record, sighting.link, sighting.arrival
-        defaults = self.defaults
+        defaults, new, unlogged = self.defaults, sighting.new_fields, sighting.may_be_filled_in
         if sighting.filled:
             filled = sorted(sighting.filled.intersection(edited))
             defaults.date_as_found(record, link, filled)
-            defaults.backdate_filled(work, record, link, arrival, filled, may_be_unlogged=sighting.may_be_filled_in)
+            defaults.backdate_filled(work, record, link, arrival, filled, new, may_be_unlogged=unlogged)
         if sighting.is_baseline or arrival.event.own:
             defaults.backdate_inserted(work, record, link, arrival, edited)
         if self.writer is not None and self._route.exact and not (arrival.event.own or EXISTS in edited):
-            defaults.backdate_filled(work, record, link, arrival, edited, may_be_unlogged=sighting.may_be_filled_in)
+            defaults.backdate_filled(work, record, link, arrival, edited, new, may_be_unlogged=unlogged)
         if sighting.has_returned:
             self._date_after_deletion(record, link, edited)
         if EXISTS in edited and self._route.exact and not arrival.event.own:
