@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import lru_cache
-from itertools import takewhile
 from typing import NamedTuple
 
 # A class that is not closed ends with the pattern, and `]` can be the end of a range, as in Redis.
 _TOKEN = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*)\]?|\\(.)|(.)", re.DOTALL)
+_LITERAL = re.compile(rb"(?:[^*?[\\]+|\\.?)*+", re.DOTALL)
+_ESCAPE = re.compile(rb"\\(.)", re.DOTALL)
 _CLASS_ITEM = re.compile(rb"\\(.)|(.)-(.)|(.)", re.DOTALL)
 
 
@@ -21,11 +22,15 @@ class Pattern(NamedTuple):
 @lru_cache(maxsize=64)
 def compile_glob(pattern: bytes) -> Pattern:
     """Compile a pattern. Any bytes are one."""
-    tokens = list(_TOKEN.finditer(pattern))
-    literal = list(takewhile(lambda token: token[2] is None and token[4] not in (b"*", b"?"), tokens))
-    start = b"".join(token[3] or token[4] for token in literal)
+    literal = _LITERAL.match(pattern)[0]  # type: ignore[index]  # it may be empty
+    start, rest = b"".join(_ESCAPE.split(literal)), _compile_rest(pattern[len(literal) :])
+    return Pattern(lambda text: rest(text, len(start)) if text.startswith(start) else None, start)
+
+
+@lru_cache(maxsize=64)  # patterns mostly differ only in their start
+def _compile_rest(pattern: bytes) -> Callable[[bytes, int], object]:
     parts = [b""]  # between the stars
-    for token in tokens[len(literal) :]:
+    for token in _TOKEN.finditer(pattern):
         if token[4] == b"*":
             parts.append(b"")
         elif token[2] is not None:
@@ -35,13 +40,12 @@ def compile_glob(pattern: bytes) -> Pattern:
     # The first match of an inner part is as good as any, and trying others would take exponential time.
     inner = b"".join(b"(?>.*?%b)" % part for part in parts[1:-1])
     expression = parts[0] + inner + (b".*" + parts[-1] if len(parts) > 1 else b"")
-    rest = re.compile(expression, re.DOTALL).fullmatch  # patterns mostly differ only in their start, and share this
-    return Pattern(lambda text: rest(text, len(start)) if text.startswith(start) else None, start)
+    return re.compile(expression, re.DOTALL).fullmatch
 
 
 def escape_glob(text: bytes) -> bytes:
     """Return the pattern that matches only this text."""
-    return re.sub(rb"[*?[\\]", rb"\\\g<0>", text)
+    return text.replace(b"\\", b"\\\\").replace(b"*", b"\\*").replace(b"?", b"\\?").replace(b"[", b"\\[")
 
 
 def _class(items: bytes, is_negated: bool) -> bytes:
