@@ -9,12 +9,12 @@ from functools import cached_property
 from typing import Any
 
 from django.conf import settings
-from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, MEMCACHE_MAX_KEY_LENGTH, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
 from crdtsync.client.shared import SharedStore
 from crdtsync.django.entries import Entries, Key, Seconds, session_prefixes
-from crdtsync.django.plans import Runner
+from crdtsync.django.plans import Plan, Runner
 from crdtsync.django.stores import Directory
 from crdtsync.handles.cache_calls import ORDINARY, Limits
 from crdtsync.rows.keys import check_bucket
@@ -26,15 +26,16 @@ DEFAULT_BUCKET = "django"
 MAX_ENTRIES, MAX_BYTES, CULL_FREQUENCY = 100_000, 1024**3, 3
 SOCKET_TIMEOUT = 1.0  # s
 UNLIMITED = 2**62
+MISSING = object()
 
 
 class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
     """A cache that all processes of a machine share, and that is replicated to other machines.
 
     LOCATION is the directory. OPTIONS are the settings of `crdtsync.open`, and `bucket`, MAX_ENTRIES, MAX_BYTES,
-    CULL_FREQUENCY and SOCKET_TIMEOUT. `add`, `incr`, `touch` and `delete` are atomic among the processes of one
-    replica. The store stays open until the process ends, so the inherited `close`, which Django calls after each
-    request, does nothing.
+    CULL_FREQUENCY and SOCKET_TIMEOUT. `add`, `incr`, `incr_version`, `touch` and `delete` are atomic among the
+    processes of one replica. The store stays open until the process ends, so the inherited `close`, which Django calls
+    after each request, does nothing.
     """
 
     def __init__(self, location: str | os.PathLike[str], params: Mapping[str, Any]) -> None:
@@ -72,6 +73,11 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None or seconds >= SECONDS_MAX else max(0.0, float(seconds))
 
+    def validate_key(self, key: Any) -> None:
+        """Warn of a key that Memcached would refuse. Django's search for one costs as much as reading an entry."""
+        if type(key) is not str or len(key) > MEMCACHE_MAX_KEY_LENGTH or " " in key or not key.isprintable():
+            super().validate_key(key)
+
     def _key(self, key: Any, version: Version) -> Key:
         made = _encoded(self.make_and_validate_key(key, version=version))
         if isinstance(key, str) and key.startswith(self._session_starts):
@@ -85,6 +91,17 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
         parts = self.key_prefix if prefix is None else prefix, self.version if version is None else version
         literal = (escape_glob(_encoded(part)).decode(errors="surrogatepass") for part in parts)
         return _encoded(self.key_func(pattern, *literal))
+
+    def _adding(self, key: Any, default: Any, timeout: Any, version: Version) -> Plan[Any]:
+        value = default() if callable(default) else default
+        return self._entries.add_and_get(self._key(key, version), value, self.get_backend_timeout(timeout))
+
+    def _moving(self, key: Any, delta: int, version: Version) -> Plan[int]:
+        old: int = self.version if version is None else version
+        keys = self._key(key, old), self._key(key, old + delta)
+        if not (yield from self._entries.move(*keys, self.get_backend_timeout())):
+            raise ValueError(f"Key '{key}' not found")
+        return old + delta
 
     # -- blocking calls
 
@@ -113,11 +130,19 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: Version = None) -> bool:
         return self._run(self._entries.add(self._key(key, version), value, self.get_backend_timeout(timeout)))
 
+    def get_or_set(self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: Version = None) -> Any:
+        if (value := self.get(key, MISSING, version)) is not MISSING:
+            return value
+        return self._run(self._adding(key, default, timeout, version))
+
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: Version = None) -> bool:
         return self._run(self._entries.touch(self._key(key, version), self.get_backend_timeout(timeout)))
 
     def incr(self, key: Any, delta: int = 1, version: Version = None) -> int:
         return self._run(self._entries.increment(self._key(key, version), delta))
+
+    def incr_version(self, key: Any, delta: int = 1, version: Version = None) -> int:
+        return self._run(self._moving(key, delta, version))
 
     def delete(self, key: Any, version: Version = None) -> bool:
         return self._run(self._entries.delete_many([self._key(key, version)]))
@@ -167,11 +192,19 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no type annotations
     async def aadd(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: Version = None) -> bool:
         return await self._await(self._entries.add(self._key(key, version), value, self.get_backend_timeout(timeout)))
 
+    async def aget_or_set(self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: Version = None) -> Any:
+        if (value := await self.aget(key, MISSING, version)) is not MISSING:
+            return value
+        return await self._await(self._adding(key, default, timeout, version))
+
     async def atouch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: Version = None) -> bool:
         return await self._await(self._entries.touch(self._key(key, version), self.get_backend_timeout(timeout)))
 
     async def aincr(self, key: Any, delta: int = 1, version: Version = None) -> int:
         return await self._await(self._entries.increment(self._key(key, version), delta))
+
+    async def aincr_version(self, key: Any, delta: int = 1, version: Version = None) -> int:
+        return await self._await(self._moving(key, delta, version))
 
     async def adelete(self, key: Any, version: Version = None) -> bool:
         return await self._await(self._entries.delete_many([self._key(key, version)]))

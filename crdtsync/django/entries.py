@@ -100,7 +100,16 @@ class Entries:
 
     def add(self, key: Key, value: Any, seconds: Seconds) -> Plan[bool]:
         """Write an entry unless it exists or is too large, and return whether it was written."""
-        stored, is_added = _stored(value, key[1]), None
+        return self._add(key, _stored(value, key[1]), seconds)
+
+    def add_and_get(self, key: Key, value: Any, seconds: Seconds) -> Plan[Any]:
+        """Like `add`, but return a copy of the entry's value afterwards, or `value` if it has none."""
+        if (yield from self._add(key, stored := _stored(value, key[1]), seconds)) and seconds != 0:
+            return _loaded(stored)
+        return (yield from self.get(key, value))
+
+    def _add(self, key: Key, stored: Value, seconds: Seconds) -> Plan[bool]:
+        is_added = None
         if seconds == 0:
             return (yield from self.ttl(key)) == 0
         if len(stored) <= DATA_BYTES_MAX:
@@ -109,6 +118,15 @@ class Entries:
         if is_added is None:
             _report_too_large(key)
         return bool(is_added)
+
+    def move(self, old: Key, new: Key, seconds: Seconds) -> Plan[bool]:
+        """Give an entry's value to another key and invalidate the entry. Return whether it existed."""
+        call = calls.Move(self._bucket, Invalidation(old[0], old[1] != ORDINARY), new[0], seconds, self._limits)
+        try:
+            return bool((yield from self._ask(call, is_needed=True)))
+        except OUTAGES:
+            self._owe(Invalidation(key) for key, kind in (old, new) if kind != SESSION)
+            raise
 
     def touch(self, key: Key, seconds: Seconds) -> Plan[bool]:
         """Give an entry a new time to live, and return whether it existed."""
@@ -133,15 +151,15 @@ class Entries:
 
     def delete_many(self, wanted: Iterable[Key]) -> Plan[bool]:
         """Invalidate entries, and return whether any existed. That of a session is a logout."""
-        left, existed = [Invalidation(key, is_logout=kind != ORDINARY) for key, kind in wanted], 0
+        left, existed = [Invalidation(key, kind != ORDINARY) for key, kind in wanted], False
         try:
             while left:
-                count = _fitting(each.key for each in left)
-                existed += yield from self._ask(calls.Delete(self._bucket, left[:count]), is_needed=True)
+                count = _fitting([each.key for each in left[:KEYS_MAX]])
+                existed |= yield from self._ask(calls.Delete(self._bucket, left[:count]), is_needed=True)
                 del left[:count]
         finally:
             self._owe(left)
-        return existed > 0
+        return existed
 
     def delete_matching(self, pattern: bytes) -> Plan[int]:
         """Invalidate the entries that match a glob pattern, and return how many there were."""
@@ -177,7 +195,7 @@ class Entries:
         """Send the invalidations that this process owes, and return whether that has worked."""
         count = 1  # at first, since it will probably fail again
         while owed := list(islice(self._owed.copy().items(), count)):
-            del owed[_fitting(each.key for each, _ in owed) :]
+            del owed[_fitting([each.key for each, _ in owed]) :]
             now, count = monotonic(), KEYS_MAX
             aged = [Invalidation(each.key, each.is_logout, now - since) for each, since in owed]
             try:
@@ -198,9 +216,9 @@ def _loaded(value: Value) -> Any:
     return pickle.loads(value) if isinstance(value, bytes) else int(value[0], 16)
 
 
-def _fitting(keys: Iterable[bytes]) -> int:
-    """Return how many of the first keys go into one call."""
-    return bisect(list(accumulate(map(len, islice(keys, KEYS_MAX)))), calls.CALL_BYTES) or 1
+def _fitting(keys: list[bytes]) -> int:
+    """Return how many of the first keys go into one call, given up to KEYS_MAX."""
+    return bisect(list(accumulate(map(len, keys))), calls.CALL_BYTES) or 1
 
 
 def _batches(items: Mapping[Key, Any]) -> tuple[list[tuple[dict[bytes, Value], bool]], list[bytes]]:

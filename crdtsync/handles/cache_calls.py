@@ -79,6 +79,15 @@ class Add(OnceOnly):
     limits: Limits
 
 
+class Move(OnceOnly):
+    """Writes the value of an entry under another key, and invalidates that entry. Gives whether it existed."""
+
+    old: Invalidation
+    key: bytes
+    seconds: float | None  # with 0, or if the keys are the same, neither has a value afterwards
+    limits: Limits
+
+
 class Touch(CacheCall):
     """Gives an entry a new time to live, and gives whether it exists."""
 
@@ -94,7 +103,7 @@ class Increment(OnceOnly):
 
 
 class Delete(CacheCall):
-    """Invalidates entries, and gives how many of them existed."""
+    """Invalidates entries, and gives whether any of them existed."""
 
     invalidations: list[Invalidation]
 
@@ -110,4 +119,4 @@ class DeleteMatching(CacheCall):
 
 
 READS = (Get, Ttl)
-AnyCall = Get | Ttl | Set | Add | Touch | Increment | Delete | DeleteMatching
+AnyCall = Get | Ttl | Set | Add | Move | Touch | Increment | Delete | DeleteMatching

@@ -8,7 +8,7 @@ from msgspec import DecodeError, msgpack
 
 from crdtsync.access import RESERVED_BUCKETS
 from crdtsync.errors import BadRequest, JournalFailed, NotDurable
-from crdtsync.handles.cache_calls import READS, AnyCall, CacheCall, DeleteMatching
+from crdtsync.handles.cache_calls import READS, AnyCall, CacheCall
 from crdtsync.service.workers import Workers
 
 if TYPE_CHECKING:
@@ -29,9 +29,9 @@ class CacheMethod:
         self.handler = calls.unary(NAME, self._answer)
 
     def at_once(self, may_write: bool, data: bytes) -> bytes | None:
-        """Answer a call unless it walks the whole cache. See `local.at_once`."""
+        """Answer a call, unless it writes and has come by the method for reads. See `local.at_once`."""
         call = _read(data)
-        if type(call) not in READS and (not may_write or type(call) is DeleteMatching):
+        if type(call) not in READS and not may_write:
             return None
         return msgpack.encode(self._node.caches.answer(call))
 

@@ -5,10 +5,12 @@ import os
 import subprocess
 import sys
 import textwrap
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
+from django.core.cache.backends.base import BaseCache
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from msgspec import msgpack
@@ -18,11 +20,12 @@ from crdtsync.client.sync.local_driver import LocalDriver
 from crdtsync.config import MIB
 from crdtsync.django import Cache, stores
 from crdtsync.errors import ConfigError, CounterOverflow, InvalidKey, Misuse, ValueTooLarge
+from crdtsync.handles import cache_calls
 from crdtsync.handles.cache_calls import METHOD
 from crdtsync.rows.keys import POLICY_BUCKET
 from crdtsync.web.metrics import definitions
 from crdtsync.web.metrics.collector import simple_families
-from tests.django.conftest import SESSION
+from tests.django.conftest import SESSION, cache_on
 from tests.parts.areas import ROOT
 
 
@@ -88,10 +91,91 @@ def test_a_value_that_is_too_large_is_a_miss_and_takes_the_old_one_away(cache, c
     assert "':1:a' is not cached" in caplog.text
 
 
-def test_many_keys_take_few_calls(cache, monkeypatch):
+@pytest.fixture
+def calls(cache, monkeypatch):
+    """Return the list of the round trips from now on."""
     calls = []
     exchange = LocalDriver._exchange
     monkeypatch.setattr(LocalDriver, "_exchange", lambda *given: calls.append(given[1]) or exchange(*given))
+    return calls
+
+
+def test_get_or_set_takes_two_calls_and_returns_a_copy(cache, calls):
+    default = ["lamp"]
+    assert (found := cache.get_or_set("cart", default)) == default and found is not default and len(calls) == 2
+    assert cache.get_or_set("cart", pytest.fail) == default and len(calls) == 3
+    assert cache.get_or_set("page", lambda: cache.set("page", "first") or "second") == "first"
+    assert cache.get_or_set("huge", bytes(9 * MIB)) == bytes(9 * MIB) and "huge" not in cache
+
+
+@pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
+@pytest.mark.parametrize(
+    ("key", "value"), [("k", "page"), ("k", bytes(2 * MIB)), ("k" * 300, 7), (SESSION, {})], ids=range(4)
+)
+def test_a_new_version_takes_one_call_and_gets_the_default_timeout(cache, calls, key, value):
+    cache.set(key, value, None)
+    assert cache.incr_version(key, 2) == 3 and len(calls) == 2
+    assert key not in cache and cache.get(key, version=3) == value and 0 < cache.ttl(key, version=3) <= 300
+    assert cache.add(key, value) == (key != SESSION)
+    assert cache.delete_pattern("other", version=3) == 0 and cache.delete_pattern(key, version=3) == 1
+
+
+@pytest.mark.parametrize(("delta", "timeout"), [(0, 300), (1, 0)])
+def test_a_new_version_that_django_would_not_keep_is_not_kept(cache, delta, timeout):
+    for version in (1, 2):
+        cache.set("k", "page", version=version)
+    cache.default_timeout = timeout
+    assert cache.incr_version("k", delta) == 1 + delta
+    assert "k" not in cache and not cache.has_key("k", 1 + delta)
+
+
+LIMITS = cache_calls.Limits(100, MIB, 3)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        cache_calls.Set("django", {b":1:new": ("0x5",)}, 600, LIMITS),
+        cache_calls.Add("django", b":1:new", ("0x5",), 600, LIMITS),
+        cache_calls.Move("django", cache_calls.Invalidation(b":1:old"), b":1:new", 600, LIMITS),
+    ],
+    ids=["set", "add", "move"],
+)
+def test_a_repeated_write_gets_its_first_answer_and_changes_nothing(crdtsync_node, call):
+    cache, call.request_id = cache_on(crdtsync_node), "0" * 24 + "-1"
+    cache.set("old", 5)
+    first = crdtsync_node.caches.answer(call)
+    assert cache.incr("new") == 6
+    assert crdtsync_node.caches.answer(call) == first and cache.get("new") == 6
+    cache.delete("new")
+    assert crdtsync_node.caches.answer(call) == first and "new" not in cache
+
+
+def test_a_declined_write_logs_nothing(crdtsync_node):
+    cache, wal = cache_on(crdtsync_node), crdtsync_node.local.store.wal
+    cache.set("k", 1)
+    with crdtsync_node.local.store.lock:
+        before = wal.last_record
+        for call in (
+            cache_calls.Add("django", b":1:k", ("0x5",), 600, LIMITS, request_id="0" * 24 + "-1"),
+            cache_calls.Move(
+                "django", cache_calls.Invalidation(b"no"), b":1:k", 600, LIMITS, request_id="0" * 24 + "-2"
+            ),
+        ):
+            assert crdtsync_node.caches.answer(call) is False and wal.last_record == before
+
+
+def test_the_same_keys_get_a_warning_as_in_django(cache):
+    for key in ("k" * 250, "k" * 251, "é", *(f"a{chr(number)}b" for number in range(200))):
+        with warnings.catch_warnings(record=True) as found:
+            warnings.simplefilter("always")
+            BaseCache.validate_key(cache, key)
+            expected = [str(each.message) for each in found]
+            cache.validate_key(key)
+        assert [str(each.message) for each in found] == expected * 2
+
+
+def test_many_keys_take_few_calls(cache, calls):
     data = {f"key-{number}": number if number % 2 else str(number) for number in range(1000)}
     assert cache.set_many(data) == [] and cache.get_many(data) == data
     cache.delete_many(data)

@@ -8,9 +8,11 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import StartingOver, ValueTooLarge
+from crdtsync.handles.cache_calls import DeleteMatching
 from crdtsync.node import late_writes
 from crdtsync.node.cache import cache as node_cache
-from crdtsync.node.cache import marks, retiring
+from crdtsync.node.cache import entries, marks, retiring
+from crdtsync.replication.peers import JOINING
 from tests.django.conftest import SESSION, cache_on
 from tests.system.integration.waiting import until
 
@@ -112,6 +114,32 @@ def test_it_allows_for_a_clock_that_is_a_little_ahead(sites, invalidate):
         peer.skew_ms = 900  # as the heartbeats would have measured it
         invalidate(east, "page")
     assert sites.get("page") is None
+
+
+def test_a_new_version_beats_an_earlier_page_of_the_old_one(sites):
+    sites.caches[0].set("page", "first")
+    with sites.apart() as (east, west):
+        west.set("page", "second")
+        east.incr_version("page")
+    assert sites.get("page") is None and west.get("page", version=2) == "first"
+
+
+def test_a_node_that_is_alone_needs_a_mark_only_for_the_later_steps(crdtsync_node, monkeypatch):
+    monkeypatch.setattr(entries, "SLICE", 20)
+    cache, pages = cache_on(crdtsync_node), {f"page:{number:02}": "old" for number in range(50)}
+    cache.set_many(pages)
+    with crdtsync_node.local.store.lock:  # so that no mark is retired
+        assert cache.delete_pattern("page:1*") == 10 and not crdtsync_node.caches._by_bucket["django"]._marks.current()
+        deleted, cursor = crdtsync_node.caches.answer(DeleteMatching("django", b"*"))
+        assert deleted == 10 and cursor and not cache.get_many(pages)
+    with pytest.raises(ValueTooLarge, match="pattern"):
+        cache.delete_pattern("x" * marks.BYTES_MAX)
+
+
+def test_a_node_that_is_joining_refuses_to_clear_although_it_has_nothing(crdtsync_node):
+    with crdtsync_node.local.store.lock, pytest.MonkeyPatch.context() as patch, pytest.raises(StartingOver):
+        patch.setattr(crdtsync_node.local.engine.ctx, "state", JOINING)
+        cache_on(crdtsync_node).clear()
 
 
 def test_concurrent_patterns_all_hold_and_then_leave_nothing_behind(sites):

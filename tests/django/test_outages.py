@@ -70,6 +70,17 @@ def test_a_write_whose_caller_has_given_up_is_not_applied_later(cache):
     assert [cache.get("page") for _ in range(20)] == [None] * 20
 
 
+@needs("/proc")
+def test_a_new_version_that_fails_leaves_no_old_value(cache):
+    for version in (1, 2):
+        cache.set_many({"page": "old", SESSION: {"user": "ada"}}, version=version)
+    with frozen(cache):
+        for key in ("page", SESSION):
+            with pytest.raises(CrdtsyncError):
+                impatient(cache).incr_version(key)
+    assert cache.get_many(["page", SESSION]) == cache.get_many(["page", SESSION], 2) == {SESSION: {"user": "ada"}}
+
+
 def test_a_late_invalidation_spares_what_was_written_since(cache):
     cache.set("n", 0)
     cache._entries._owed[Invalidation(b":1:n")] = plans.monotonic() - 60

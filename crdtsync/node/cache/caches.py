@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 ANSWERS: dict[type, Callable[[Cache, Any], Any]] = {
     calls.Get: Cache.get, calls.Ttl: Cache.ttl, calls.Set: Cache.set, calls.Add: Cache.add, calls.Touch: Cache.touch,
     calls.Increment: Cache.increment, calls.Delete: Cache.delete, calls.DeleteMatching: Cache.delete_matching,
+    calls.Move: Cache.move,
 }  # fmt: skip
 
 

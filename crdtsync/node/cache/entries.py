@@ -13,7 +13,7 @@ import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import Struct
 
@@ -22,7 +22,8 @@ from crdtsync.datatypes import expiry, large_strings, lwwregister, mvregister, p
 from crdtsync.errors import CrdtsyncError, ValueTooLarge
 from crdtsync.handles.base import Operation
 from crdtsync.handles.cache_calls import ORDINARY, SESSION, SESSION_COPY, SESSION_COPY_TEXT, SESSION_TEXT, Value
-from crdtsync.kernels import latest_set, row_dead, row_latest
+from crdtsync.kernels import latest_set, row_dead, row_latest, rows_live
+from crdtsync.node.local import LARGE_BATCH
 from crdtsync.rows import keys, times, values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -41,6 +42,7 @@ ENTRY_BYTES = 2048  # a generous estimate of the rows that a change of one entry
 NO_SESSION = b"o"  # follows the pickle of an ordinary entry whose key, perhaps a visitor's text, looks like a session's
 KINDS = {SESSION[0]: SESSION, SESSION_COPY[0]: SESSION_COPY, NO_SESSION[0]: ORDINARY}  # by a payload's last byte
 TRUE = values.encode(True)
+DIGEST = b"\0cache\0\0"  # stands for the operations of a request, which may differ in a retry of the same call
 
 
 class Entry(Struct, gc=False):
@@ -51,6 +53,14 @@ class Entry(Struct, gc=False):
     payload: bytes
     is_number: bool
     kind: bytes  # ORDINARY, SESSION or SESSION_COPY
+
+
+class Write(Struct, gc=False):
+    """A new entry, and the operations that store it."""
+
+    key: bytes
+    entry: Entry
+    operations: list[Operation]
 
 
 def entry_of(scope: bytes, stamp: int, payload: bytes) -> Entry:
@@ -70,9 +80,9 @@ def entry_in(scope: bytes, image: bytes | None) -> Entry | None:
     return None if payload is None else entry_of(scope, original or stamp, payload)
 
 
-def entries_in(rows: Sequence[Row]) -> Iterator[Entry]:
+def entries_in(rows: list[Row]) -> Iterator[Entry]:
     """Yield the live registers among some rows."""
-    for rowkey, image in rows:
+    for rowkey, image in rows_live(rows):
         if rowkey[(end := rowkey.index(0) + 1) :] == REGISTER and (entry := entry_in(rowkey[:end], image)):
             yield entry
 
@@ -82,20 +92,22 @@ def logout_of(scope: bytes) -> bytes:
     return LOGOUTS + scope[len(PREFIX) :]
 
 
-def remove(txn: Txn, scope: bytes, stamp: int = 0) -> None:
-    """Remove an entry, and with a `stamp` also the writes before that time that have not arrived yet.
+def remove(txn: Txn, scope: bytes, stamp: int = 0) -> bytes | None:
+    """Remove an entry and return its payload. A `stamp` also beats the earlier writes that have not arrived yet.
 
     Without one, the tombstone comes right after the value, so it beats no newer value that is on its way.
     """
-    image = txn.get(scope + REGISTER)
-    entry = entry_in(scope, image)
-    if entry or stamp:
-        after = 0 if image is None else row_latest(image)[0]
-        txn.put(scope + REGISTER, latest_set(image, *txn.next_event(), max(stamp, after + 1), None))
-    if entry is None or entry.is_number or scope.startswith(HASHED):
+    image = txn.get(rowkey := scope + REGISTER)
+    after, _, _, payload, _ = (0, 0, 0, None, 0) if image is None else row_latest(image)
+    if payload or stamp:
+        txn.put(rowkey, latest_set(image, *txn.next_event(), max(stamp, after + 1), None))
+    is_pickle = payload is not None and payload[0] in BYTES_HEADERS
+    if not is_pickle or scope.startswith(HASHED):
         remove_below(txn, scope)
-    if entry and not entry.is_number:  # a number keeps it, or another replica's increments would stay for good
+    # A number keeps its deadline, or another replica's increments would stay for good.
+    if is_pickle and txn.is_timed(scope[:-1].decode()):
         remove_if_live(txn, expiry.HEAD + scope)
+    return payload
 
 
 def log_out(txn: Txn, scope: bytes) -> None:
@@ -106,9 +118,15 @@ def log_out(txn: Txn, scope: bytes) -> None:
         txn.put(rowkey, latest_set(image, *txn.next_event(), stamp, TRUE))
 
 
+def place_of(scope: bytes) -> Place:
+    """Return the place of all of an entry's rows."""
+    return Place(scope[:-1].decode(), (), b"", scope, ())
+
+
 @lru_cache(maxsize=64)
-def _ttl_argument(seconds: float) -> bytes:
-    return values.encode(times.duration_us(seconds) / 1e6)
+def ttl_argument(seconds: float | None) -> bytes:
+    """Return the argument of `expiry.EXPIRE`. Raises InvalidValue."""
+    return values.encode(None if seconds is None else times.duration_us(seconds) / 1e6)
 
 
 class Entries:
@@ -117,6 +135,7 @@ class Entries:
     def __init__(self, local: LocalReplica, bucket: str) -> None:
         self.local, self.bucket, self.clock = local, bucket, local.store.core.hybrid
         self._core, self._limits = local.store.core, local.config.cluster
+        self._runner = local.runner(bucket)
         self._pickle_bytes_max = large_strings.payload_bytes_max(self._limits.value_bytes_max)
 
     def scope_of(self, key: bytes) -> bytes:
@@ -140,7 +159,8 @@ class Entries:
         return None if rows is None else rows.get(rowkey)
 
     def find(self, scope: bytes) -> Entry | None:
-        return entry_in(scope, self.get(scope + REGISTER))
+        rows = self._core.named.get(self.bucket)
+        return None if rows is None else entry_in(scope, rows.get(scope + REGISTER))
 
     def page(self, prefix: bytes, start: bytes) -> tuple[list[Row], bytes | None]:
         """Return the rows of one step of a scan, and where the next begins."""
@@ -151,9 +171,13 @@ class Entries:
         """Return when an entry expires, in microseconds since 1970, or NEVER."""
         return self._core.named[self.bucket].deadlines.first_of([entry.scope])
 
+    def may_have_expired(self, now_us: int) -> bool:
+        """Return False if no entry has expired, which saves asking about each."""
+        rows = self._core.named.get(self.bucket)
+        return rows is not None and rows.deadlines.earliest() <= now_us
+
     def has_expired(self, entry: Entry, now_us: int) -> bool:
-        deadlines = self._core.named[self.bucket].deadlines
-        deadline = deadlines.of(entry.scope) if deadlines.earliest() <= now_us else None
+        deadline = self._core.named[self.bucket].deadlines.of(entry.scope)
         return deadline is not None and deadline.at <= now_us and self.deadline_of(entry) <= now_us
 
     def is_logged_out(self, entry: Entry) -> bool:
@@ -184,30 +208,54 @@ class Entries:
             value += NO_SESSION
         return entry_of(self.scope_of(key), 0, values.encode(value, bytes_max=self._pickle_bytes_max))
 
-    def setting(self, key: bytes, entry: Entry, seconds: float | None) -> list[Operation]:
-        """Return the operations that set an entry."""
-        name = entry.scope[:-1].decode()
+    def writing(self, key: bytes, entry: Entry, seconds: float | None) -> Write:
+        """Return the write that sets an entry."""
+        whole = place_of(entry.scope)
         operations: list[Operation] = []
         if entry.scope.startswith(HASHED):
             with suppress(ValueTooLarge):
                 stored = values.encode(key, bytes_max=self._limits.value_bytes_max)
-                operations.append((mvregister.SET, keys.top(name, mvregister.CODE), stored))
+                operations.append((mvregister.SET, keys.top(whole.name, mvregister.CODE), stored))
         verb = large_strings.SET if len(entry.payload) > self._limits.value_bytes_max else lwwregister.SET
-        operations.append((verb, Place(name, (), REGISTER, entry.scope + REGISTER, ()), entry.payload))
+        operations.append((verb, Place(whole.name, (), REGISTER, entry.scope + REGISTER, ()), entry.payload))
         if entry.is_number:  # beside any other value, the counter is ignored
-            operations.append((pncounter.RESET, keys.top(name, pncounter.CODE), None))
+            operations.append((pncounter.RESET, keys.top(whole.name, pncounter.CODE), None))
         if seconds is not None:
-            operations.append((expiry.EXPIRE, Place(name, (), b"", entry.scope, ()), _ttl_argument(seconds)))
-        return operations
+            operations.append((expiry.EXPIRE, whole, ttl_argument(seconds)))
+        return Write(key, entry, operations)
 
-    def change(self, run: Callable[[Txn], T]) -> T:
-        """Run one transaction, without waiting for the disk."""
+    def announce(self, writes: Sequence[Write]) -> None:
+        """Call it before the transaction of these writes, so that the removal of expired entries keeps up with them."""
+        if 2 * len(writes) >= LARGE_BATCH:
+            self.local.before_large_batch(self.bucket, [each for write in writes for each in write.operations])
+
+    def run(self, operations: list[Operation], txn: Txn) -> Any:
+        """End a transaction with these operations, and return the result of the last."""
+        return self._runner.run_all(operations, None, txn).result if operations else None
+
+    def change(self, run: Callable[[Txn], T], request_id: str = "") -> T:
+        """Run one transaction, without waiting for the disk. A repeated request gets the result of its first run.
+
+        A throttled transaction releases the store's lock before it begins, so `run` must read what it depends on.
+        """
+        local, writes = self.local, self.local.store.writes
 
         def checked(txn: Txn) -> T:
-            self.local.check_membership()
-            return run(txn)
+            try:
+                self._runner.check_state()
+            except CrdtsyncError as error:
+                raise local.refused(error) from None
+            txn.result = result = run(txn)
+            return result
 
-        return self.local.change(self.bucket, checked, wait=False)
+        local.check_writable()
+        if request_id:
+            result: T = writes.transact_once(self.bucket, (request_id, DIGEST), checked, False).result
+        else:
+            result = writes.transact(self.bucket, checked, False)
+        if local.written is not None:
+            local.written()
+        return result
 
     def batches(self, items: Sequence[T], size_of: Callable[[T], int] = lambda _: 0) -> Iterator[Sequence[T]]:
         """Split the changes of several entries into transactions."""
@@ -234,8 +282,14 @@ class Entries:
 
         The members correct a clock that is further off; see `replication/timekeeper.py`.
         """
-        peers = [] if self.local.engine is None else list(self.local.engine.ctx.peers.values())
-        leads = (peer.skew_ms + last.clock_offset_ms for peer in peers if (last := peer.last_announce))
-        lead_ms = max(leads, default=0) - self.clock.offset_ms
-        most_ms = int(1000 * max(self.local.config.max_clock_skew_warn, 1))
-        return stamp_of_ms(ms_of_stamp(txn.stamp(0)) + min(max(lead_ms, 0), most_ms) + 1)
+        lead_ms, engine = 0, self.local.engine
+        if engine is not None and (peers := list(engine.ctx.peers.values())):
+            leads = (peer.skew_ms + last.clock_offset_ms for peer in peers if (last := peer.last_announce))
+            most_ms = int(1000 * max(self.local.config.max_clock_skew_warn, 1))
+            lead_ms = min(max(max(leads, default=0) - self.clock.offset_ms, 0), most_ms)
+        return stamp_of_ms(ms_of_stamp(txn.stamp(0)) + lead_ms + 1)
+
+    def is_alone(self) -> bool:
+        """Return whether no other node holds the bucket, so that no write can be on its way."""
+        engine = self.local.engine
+        return engine is not None and not self.local.config.is_edge and engine.gc.holders_of(self.bucket).is_alone

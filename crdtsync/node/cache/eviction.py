@@ -49,12 +49,12 @@ class Eviction:
         if self._limits is not None and (scope in self._used or len(self._used) <= self._limits.entries):
             self._used[scope] = now_us
 
-    def note_write(self, entry: Entry, old: Entry | None, limits: Limits) -> None:
+    def note_write(self, entry: Entry, old: Entry | None, limits: Limits, now_us: int) -> None:
         if not entry.kind:
             self._limits = limits
             self.count += old is None
             self.bytes += len(entry.payload) - (len(old.payload) if old else 0)
-            self.note_use(entry.scope, self._entries.clock.now_us())
+            self.note_use(entry.scope, now_us)
 
     def is_full(self) -> bool:
         """Return whether this node's writes may have taken the cache beyond a limit."""
@@ -87,10 +87,11 @@ class Eviction:
                 yield 0
             rows, start = entries.page(PREFIX, start)
             now_us, row_count = entries.clock.now_us(), row_count + len(rows)
+            may_have_expired = entries.may_have_expired(now_us)
             for each in entries_in(rows):
                 if each.kind:
                     start = start and max(start, _after_sessions(each.scope))
-                elif not entries.has_expired(each, now_us):
+                elif not (may_have_expired and entries.has_expired(each, now_us)):
                     used = max(self._used.get(each.scope, 0), 1000 * written_ms(each.stamp))
                     found.append((used, each.stamp, each.scope, len(each.payload)))
             cells = (rowkey.partition(b"\0" + pncounter.CODE) for rowkey, image in rows if not row_dead(image))

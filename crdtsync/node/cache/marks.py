@@ -51,10 +51,13 @@ class Marks:
                 return until
         return 0
 
-    def add(self, txn: Txn, pattern: bytes) -> None:
-        """Make all that matches a pattern stale. Raises ValueTooLarge."""
+    def check(self, pattern: bytes) -> None:
+        """Raise ValueTooLarge unless a mark can have this pattern."""
         if len(pattern) > (most := self._bytes_max // 2):
             raise ValueTooLarge(f"A pattern takes {len(pattern):,} bytes; it may have {most:,}.", hint="Shorten it.")
+
+    def add(self, txn: Txn, pattern: bytes) -> None:
+        """Make all that matches a pattern stale. The pattern must have passed `check`."""
         marks = _marks_in(txn.get(ROWKEY))
         marks[pattern] = max(marks.get(pattern, 0), self._entries.present_stamp(txn))
         self._write(txn, marks)
