@@ -136,6 +136,19 @@ def test_a_node_that_is_alone_needs_a_mark_only_for_the_later_steps(crdtsync_nod
         cache.delete_pattern("x" * marks.BYTES_MAX)
 
 
+@pytest.mark.parametrize(("deleted", "steps"), [(200, 1), (400, 2)])
+def test_a_step_reads_on_through_tombstones_up_to_a_limit(crdtsync_node, monkeypatch, deleted, steps):
+    monkeypatch.setattr(entries, "SLICE", 20)
+    cache, pages = cache_on(crdtsync_node), [f"page:{number}" for number in range(deleted)]
+    cursors = [b""]
+    with crdtsync_node.local.store.lock:  # so that no tombstone is collected
+        cache.delete_many(pages)
+        cache.set_many({"about": "old", "zoo": 1})
+        while cursors[-1] is not None:
+            cursors.append(crdtsync_node.caches.answer(DeleteMatching("django", b"*", cursors[-1]))[1])
+        assert len(cursors) == 1 + steps and not list(crdtsync_node.bucket("django").keys("cache:"))
+
+
 def test_a_node_that_is_joining_refuses_to_clear_although_it_has_nothing(crdtsync_node):
     with crdtsync_node.local.store.lock, pytest.MonkeyPatch.context() as patch, pytest.raises(StartingOver):
         patch.setattr(crdtsync_node.local.engine.ctx, "state", JOINING)

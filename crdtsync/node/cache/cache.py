@@ -14,7 +14,6 @@ from crdtsync.datatypes.entries import INCREMENT
 from crdtsync.errors import CrdtsyncError, StartingOver, ValueTooLarge
 from crdtsync.handles import cache_calls as calls
 from crdtsync.handles.base import Operation
-from crdtsync.kernels import rows_names
 from crdtsync.node.cache.entries import (
     REGISTER,
     Entries,
@@ -297,8 +296,7 @@ class Cache:
         entries, matches, found = self._entries, compile_glob(pattern).matches, list[bytes]()
         for prefix in ranges_of(pattern):
             if start <= prefix or start.startswith(prefix):
-                rows, cursor = entries.page(prefix, start)
-                scopes = [name + b"\0" for name in rows_names(rows, 0)]
+                scopes, cursor = entries.scopes(prefix, start)
                 found += [each for each in scopes if (key := entries.key_of(each)) is None or matches(key)]
                 if cursor is not None:
                     return found, cursor

@@ -22,7 +22,7 @@ from crdtsync.datatypes import expiry, large_strings, lwwregister, mvregister, p
 from crdtsync.errors import CrdtsyncError, ValueTooLarge
 from crdtsync.handles.base import Operation
 from crdtsync.handles.cache_calls import ORDINARY, SESSION, SESSION_COPY, SESSION_COPY_TEXT, SESSION_TEXT, Value
-from crdtsync.kernels import latest_set, row_dead, row_latest, rows_live
+from crdtsync.kernels import latest_set, row_dead, row_latest, rows_live, rows_names
 from crdtsync.node.local import LARGE_BATCH
 from crdtsync.rows import keys, times, values
 from crdtsync.rows.keys import Place
@@ -39,6 +39,7 @@ HASHED = PREFIX + b"#"  # precedes the hash of a key that the store cannot take 
 REGISTER = lwwregister.CODE
 BYTES_HEADERS = b"\xc4\xc5\xc6"  # with which MessagePack begins bytes
 ENTRY_BYTES = 2048  # a generous estimate of the rows that a change of one entry writes, apart from its payload
+PAGES_MAX = 16  # that one step of a search reads, if they are mostly tombstones
 NO_SESSION = b"o"  # follows the pickle of an ordinary entry whose key, perhaps a visitor's text, looks like a session's
 KINDS = {SESSION[0]: SESSION, SESSION_COPY[0]: SESSION_COPY, NO_SESSION[0]: ORDINARY}  # by a payload's last byte
 TRUE = values.encode(True)
@@ -166,6 +167,17 @@ class Entries:
         """Return the rows of one step of a scan, and where the next begins."""
         rows = self._core.named.get(self.bucket)
         return ([], None) if rows is None else rows.scan_page(prefix, start, SLICE)
+
+    def scopes(self, prefix: bytes, start: bytes) -> tuple[list[bytes], bytes | None]:
+        """Like `page`, but return the scopes that have a live row. It reads on through what earlier deletions left."""
+        names: list[bytes] = []
+        for _ in range(PAGES_MAX):
+            rows, cursor = self.page(prefix, start)
+            names += rows_names(rows, 0)
+            if cursor is None or 2 * len(names) >= len(rows):
+                break
+            start = cursor
+        return [name + b"\0" for name in names], cursor
 
     def deadline_of(self, entry: Entry) -> int:
         """Return when an entry expires, in microseconds since 1970, or NEVER."""
