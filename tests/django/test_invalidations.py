@@ -149,6 +149,21 @@ def test_a_step_reads_on_through_tombstones_up_to_a_limit(crdtsync_node, monkeyp
         assert len(cursors) == 1 + steps and not list(crdtsync_node.bucket("django").keys("cache:"))
 
 
+@pytest.mark.parametrize("clearing", [0, 1], ids=["at the server", "at the edge"])
+def test_a_server_and_its_edge_node_are_not_alone(crdtsync_cluster, clearing):
+    cluster = crdtsync_cluster(1)
+    cluster.add_edge()
+    caches = [cache_on(node) for node in cluster]
+    caches[1].set("other", "page")
+    cluster.wait_converged(30)
+    cluster.partition(0, 1)
+    caches[1 - clearing].set("page", "old")
+    caches[clearing].clear()
+    cluster.heal()
+    cluster.wait_converged(30)
+    assert caches[0].get("page") is caches[1].get("page") is None
+
+
 def test_a_node_that_is_joining_refuses_to_clear_although_it_has_nothing(crdtsync_node):
     with crdtsync_node.local.store.lock, pytest.MonkeyPatch.context() as patch, pytest.raises(StartingOver):
         patch.setattr(crdtsync_node.local.engine.ctx, "state", JOINING)
