@@ -1,9 +1,11 @@
 """The size limit of a cache."""
 
 import hashlib
+from unittest import mock
 
 import pytest
 
+from crdtsync.datatypes.expiry import EXPIRE
 from crdtsync.node.cache import entries, eviction
 from tests.django.conftest import SESSION, cache_on
 from tests.system.integration.waiting import until
@@ -77,6 +79,13 @@ def test_a_large_cache_is_culled_and_cleared_in_steps(crdtsync_node):
     until(lambda: crdtsync_node.caches._by_bucket["django"]._culling.steps is None)
     kept = len(cache.get_many(pages))
     assert cache.delete_pattern("*") == kept > 1000 and not list(crdtsync_node.bucket("django").keys("cache:"))
+
+
+def test_a_writer_of_many_entries_helps_to_remove_the_expired_ones(crdtsync_node):
+    crdtsync_node.local.before_large_batch = keep_up = mock.Mock()
+    cache_on(crdtsync_node).set_many(dict.fromkeys(range(20), "page"))
+    [(bucket, operations)] = [call.args for call in keep_up.call_args_list]
+    assert bucket == "django" and sum(verb is EXPIRE for verb, _, _ in operations) == 20
 
 
 def test_entries_from_another_site_count_too(crdtsync_cluster):

@@ -23,7 +23,6 @@ from crdtsync.errors import CrdtsyncError, ValueTooLarge
 from crdtsync.handles.base import Operation
 from crdtsync.handles.cache_calls import ORDINARY, SESSION, SESSION_COPY, SESSION_COPY_TEXT, SESSION_TEXT, Value
 from crdtsync.kernels import latest_set, row_dead, row_latest, rows_live, rows_names
-from crdtsync.node.local import LARGE_BATCH
 from crdtsync.rows import keys, times, values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -39,6 +38,7 @@ HASHED = PREFIX + b"#"  # precedes the hash of a key that the store cannot take 
 REGISTER = lwwregister.CODE
 BYTES_HEADERS = b"\xc4\xc5\xc6"  # with which MessagePack begins bytes
 ENTRY_BYTES = 2048  # a generous estimate of the rows that a change of one entry writes, apart from its payload
+MANY_WRITES = 8  # from which a batch gives deadlines faster than expired entries are removed
 PAGES_MAX = 16  # that one step of a search reads, if they are mostly tombstones
 NO_SESSION = b"o"  # follows the pickle of an ordinary entry whose key, perhaps a visitor's text, looks like a session's
 KINDS = {SESSION[0]: SESSION, SESSION_COPY[0]: SESSION_COPY, NO_SESSION[0]: ORDINARY}  # by a payload's last byte
@@ -238,7 +238,7 @@ class Entries:
 
     def announce(self, writes: Sequence[Write]) -> None:
         """Call it before the transaction of these writes, so that the removal of expired entries keeps up with them."""
-        if 2 * len(writes) >= LARGE_BATCH:
+        if len(writes) >= MANY_WRITES:
             self.local.before_large_batch(self.bucket, [each for write in writes for each in write.operations])
 
     def run(self, operations: list[Operation], txn: Txn) -> Any:
