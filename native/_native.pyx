@@ -24,6 +24,7 @@ Storage:
     sync_queue  the threads that wait for the disk
     memtable    batched memtable lookups and inserts
     objects     the object cache
+    scans       the rows of a range, from the table and the memtables
     table       encoding and reading entries of the row table
     entries     key-value pairs without Python objects, for checkpoints and deltas
     blocks      adjacent entries packed into one LMDB value
@@ -47,7 +48,7 @@ Fast paths and API:
     commits     beginning and committing a transaction
     request_ids the table of request ids
     expiry_rules  what an operation on a key with a deadline does
-    movements   the loop over a ledger's movements
+    movements   the loops over a ledger's movements
     records     dicts written to maps
     batches     opening a batch, adding an operation, and applying a small batch
     bulk        columnar reads and writes
@@ -114,6 +115,7 @@ cdef extern from *:
     int trailing_zeros "__builtin_ctzll"(uint64_t value) nogil
 
 from functools import update_wrapper as _update_wrapper
+from itertools import islice as _islice
 from os import strerror as _strerror
 from queue import Empty as _Empty, SimpleQueue as _SimpleQueue
 from time import monotonic as _monotonic
@@ -145,6 +147,7 @@ include "values.pxi"
 include "state.pxi"
 include "names.pxi"
 include "objects.pxi"
+include "scans.pxi"
 include "packed_records.pxi"
 include "feed.pxi"
 include "fast_write.pxi"

@@ -227,6 +227,29 @@ cdef class BlockCursor:
             self.inner += 1
         return order == 0
 
+    cdef bint has_more_than(self, size_t most, bytes prefix) except -1:
+        """Return True only if over `most` entries from the current one on start with `prefix`; else stay where it is.
+
+        It counts whole blocks, and reads none of their entries. The current key must not be below `prefix`.
+        """
+        cdef size_t count = 0
+        cdef BlockText high
+        cdef bytes key = None
+        for _ in range(BLOCKS_AHEAD_MAX):
+            high = block_string(&self.block, HIGH_STRING)
+            if not starts_with(high.data, high.size, text_of(prefix), PyBytes_GET_SIZE(prefix)):
+                break
+            count += self.block.count - self.at
+            if count > most:
+                return True
+            if key is None:
+                key = self.full_key()
+            self.load_next()
+            self.loaded, self.at, self.inner = True, 0, 0
+        if key is not None:
+            self.seek(key)
+        return False
+
     cdef int find_block(self, bytes key) except -1:
         cdef bytes stem = key if PyBytes_GET_SIZE(key) <= BLOCK_KEY_MAX else key[:BLOCK_KEY_MAX]
         self.loaded = False

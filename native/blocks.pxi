@@ -20,6 +20,7 @@ cdef enum:
     BLOCK_PREFETCH = 768  # the usual size of a block's offsets and keys
     MERGED_WITHOUT_GIL = 256 << 10  # bytes; less work keeps the GIL, since getting it back takes longer
     PASSED_MAX = 32  # a scan for newer rows examines up to this many for each that it may return
+    BLOCKS_AHEAD_MAX = 16  # the most blocks that a cursor counts the entries of
     BLOCK_SIZE_MIN = 256
     BLOCK_SIZE_MAX = 32768
     LOW_STRING = 0  # the numbers of a block's strings

@@ -137,7 +137,7 @@ def items_read(
                 at += 1
             head = objects.first_head(bucket, start, count > 0)
             if at < PyList_GET_SIZE(recent) and (head is None or compare_keys(<bytes>recent[at], head) < 0):
-                head = (<bytes>recent[at])[: name_size(<bytes>recent[at])]
+                head = name_head(text_of(<bytes>recent[at]))
             if head is None or compare_keys(head, high) >= 0:
                 return found, high
             name = name_of(head)
@@ -149,12 +149,12 @@ def items_read(
                 break
             if value is not INVISIBLE:
                 code = first_live_code(walk_rows(packed))
-                prefix = head + code
+                prefix = joined(head, text_of(code), PyBytes_GET_SIZE(code))
                 if compare_keys(prefix, high) >= 0:
                     return found, high
                 if compare_keys(prefix, low) >= 0:
                     found.append(tuple.__new__(item, (name, type_names[code], value)))
-            start = head[: PyBytes_GET_SIZE(head) - 1] + b"\x01"
+            start = after_head(head)
             room -= PyBytes_GET_SIZE(packed)
             if room <= 0:
                 break
@@ -163,6 +163,15 @@ def items_read(
     finally:
         objects.loading = False
     return found, max(low, start)
+
+
+cdef inline bytes after_head(bytes head):
+    """Return the first row key after all rows of a key, given its name with its NUL."""
+    cdef Py_ssize_t size = PyBytes_GET_SIZE(head)
+    cdef bytes after = PyBytes_FromStringAndSize(NULL, size)
+    memcpy(PyBytes_AS_STRING(after), text_of(head), size)
+    PyBytes_AS_STRING(after)[size - 1] = 1
+    return after
 
 
 cdef bytes first_live_code(Rows rows):

@@ -22,6 +22,7 @@
 cdef enum:
     OBJECT_ROWS_MAX = 512
     OBJECT_BYTES_MAX = 65536
+    LOOK_AHEAD_FROM = 24  # rows of a key after which the next blocks are asked whether it is too large
     ROW_HEAD = 8  # two lengths
     ENTRY_OVERHEAD = 200  # approximate bytes that Python needs for an entry besides its name and rows
     VALUE_OVERHEAD = 60
@@ -143,7 +144,7 @@ cdef inline Rows rows_of(bytes packed, bytes prefix) noexcept:
 
 cdef list unpacked(bytes packed, bytes prefix, bytes after, Py_ssize_t limit):
     """Return up to `limit` rows that start with `prefix` and sort after `after`."""
-    cdef bytes head = prefix[: name_size(prefix)]
+    cdef bytes head = name_head(text_of(prefix))
     cdef Rows rows = rows_of(packed, prefix)
     cdef list found = []
     cdef bytes rowkey
@@ -167,6 +168,11 @@ cdef inline bytes joined(bytes head, const unsigned char* tail, Py_ssize_t size)
     memcpy(PyBytes_AS_STRING(both), text_of(head), PyBytes_GET_SIZE(head))
     memcpy(PyBytes_AS_STRING(both) + PyBytes_GET_SIZE(head), tail, size)
     return both
+
+
+cdef inline bytes name_head(const unsigned char* rowkey):
+    """Return the key name, with its NUL, that a row key in a bytes object starts with."""
+    return PyBytes_FromStringAndSize(<const char*>rowkey, strlen(<const char*>rowkey) + 1)
 
 
 cdef str name_of(bytes rowkey):
@@ -449,10 +455,8 @@ cdef class ObjectCache:
 
     cdef int merge_table(self, BucketState bucket, bytes head, list keys, Merge* merge, bint positioned) except -1:
         """Merge the table's rows with the memtables' `keys`, up to the table's last row. False: cannot be cached."""
-        cdef bytes start = PyBytes_FromStringAndSize(NULL, PREFIX + merge.skip), key, value
+        cdef bytes start = table_key(bucket.number, head), key, value
         cdef Py_ssize_t skip = PREFIX + merge.skip
-        big32(<unsigned char*>PyBytes_AS_STRING(start), <uint32_t>bucket.number)
-        memcpy(PyBytes_AS_STRING(start) + PREFIX, text_of(head), merge.skip)
         if not (positioned and type(self.cursor) is BlockCursor) and not self.seek(bucket, start):
             return True
         if type(self.cursor) is BlockCursor:
@@ -466,11 +470,15 @@ cdef class ObjectCache:
 
     cdef bint seek(self, BucketState bucket, bytes start) except -1:
         """Move the cursor to the table's first entry from `start` on, and return whether there is one."""
+        return self.table_cursor(bucket).set_range(start)
+
+    cdef object table_cursor(self, BucketState bucket):
+        """Return `cursor`, which is opened again for each snapshot."""
         snapshot = (<object>bucket)._snapshot()
         if snapshot is not self.snapshot:
             self.cursor = self.open_cursor(snapshot)
             self.snapshot = snapshot
-        return self.cursor.set_range(start)
+        return self.cursor
 
     cdef bytes first_head(self, BucketState bucket, bytes low, bint positioned):
         """Return the name, with its NUL, of the bucket's first key in the table from `low` on; or None.
@@ -494,7 +502,7 @@ cdef class ObjectCache:
             return None
         if not starts_with(text_of(key), PyBytes_GET_SIZE(key), number, PREFIX):
             return None
-        return key[PREFIX : PREFIX + strlen(PyBytes_AS_STRING(key) + PREFIX) + 1]
+        return name_head(text_of(key) + PREFIX)
 
     # -- eviction
 
@@ -642,7 +650,13 @@ cdef int merge_blocks(BucketState bucket, BlockCursor cursor, bytes start, list 
     """The loop of `merge_table` for a cursor whose entries can be read in place."""
     cdef unsigned char[BLOCK_KEY_MAX] room
     cdef BlockItem item
+    cdef bint has_looked_ahead = False
     while cursor.current():
+        if merge.count >= LOOK_AHEAD_FROM and not has_looked_ahead:
+            has_looked_ahead = True
+            if cursor.has_more_than(OBJECT_ROWS_MAX + PyList_GET_SIZE(keys), start):  # `keys` may remove rows
+                merge.large = True
+                return False
         if not cursor.read_stored(room, &item):
             return False
         if not starts_with(room, item.key.size, text_of(start), PyBytes_GET_SIZE(start)):  # a packed entry has one name

@@ -19,7 +19,7 @@ def rows_elements(list rows not None, size_t skip, load=None):
         if not is_live(row_part(rows, at, 1)):
             continue
         if load is None:
-            found.append(rowkey[skip:])
+            found.append(bytes_from(rowkey, skip))
         else:
             found.append(unpacked_value(load, text_of(rowkey) + skip, PyBytes_GET_SIZE(rowkey) - skip))
     return found
@@ -38,35 +38,54 @@ def rows_names(list rows not None, Py_ssize_t start):
         if last is not None and compare_spans(text_of(last), len(last), text_of(rowkey), size) == 0:
             continue
         if is_live(row_part(rows, at, 1)):
-            found.append(last := rowkey[:size])
+            found.append(last := PyBytes_FromStringAndSize(PyBytes_AS_STRING(rowkey), size))
     return found
 
 
-def rows_payloads(list rows not None):
-    """Return one MessagePack array that has, for each of these VALUES rows, the array of its payloads in any order."""
+def rows_scores(list rows not None, size_t skip, dict cells not None, score_of):
+    """Return [member, score] for a sorted set's rows of values. A member follows the first `skip` bytes of its key.
+
+    `score_of(image, cells)` decides for concurrent values, and for a member with increments, which it takes out of
+    `cells`. The members are as `values.text_or_bytes` returns them.
+    """
+    cdef list found = []
     cdef Py_ssize_t at
-    cdef bytes image
+    cdef bytes image, member
     cdef Image row
     cdef Walk walk
-    cdef Py_ssize_t count
-    cdef Buffer out
-    open_buffer(&out)
-    try:
-        out.size += container_head(out.data, 0x90, 0xDC, len(rows))
-        for at in range(len(rows)):
-            image = row_part(rows, at, 1)
-            parse_kind_of(image, VALUES, &row)
-            walk, count = walk_live(&row), 0
-            while step(&walk):
-                count += 1
-            reserve(&out, 5 + PyBytes_GET_SIZE(image))
-            out.size += container_head(out.data + out.size, 0x90, 0xDC, count)
-            walk = walk_live(&row)
-            while step(&walk):
-                put_bytes(&out, walk.payload, walk.length)
-        return taken(&out)
-    finally:
-        close_buffer(&out)
+    for at in range(len(rows)):
+        member, image = bytes_from(row_part(rows, at, 0), skip), row_part(rows, at, 1)
+        parse_kind_of(image, VALUES, &row)
+        walk = walk_live(&row)
+        if row.lives > 1 or (cells and member in cells):
+            score = score_of(image, cells.pop(member, EMPTY))
+        elif not step(&walk):
+            continue
+        elif is_int_and_double(walk.payload, walk.length):  # [time, score]
+            score = unpacked_value(None, walk.payload + walk.length - 9, 9)
+        else:
+            score = score_of(image, EMPTY)
+        try:
+            name = member.decode()
+        except UnicodeDecodeError:
+            name = member
+        found.append([name, score])
+    return found
+
+
+cdef inline bint is_int_and_double(const unsigned char* data, Py_ssize_t size) noexcept:
+    """Return whether MessagePack is an array of an int and a 64-bit float, which then has the last nine bytes."""
+    if size < 11 or data[0] != 0x92 or data[size - 9] != 0xCB:
+        return False
+    if 0xCC <= data[1] <= 0xD3:
+        return size == 11 + (1 << (data[1] & 3))
+    return size == 11 and (data[1] < 0x80 or data[1] >= 0xE0)
+
+
+cdef inline bytes bytes_from(bytes data, size_t start):
+    """Return `data[start:]`, without making a slice object."""
+    start = min(start, <size_t>PyBytes_GET_SIZE(data))
+    return PyBytes_FromStringAndSize(PyBytes_AS_STRING(data) + start, PyBytes_GET_SIZE(data) - start)
 
 
 cdef inline bytes row_part(list rows, Py_ssize_t at, Py_ssize_t part):

@@ -179,6 +179,10 @@ cdef class BoundedTxn:
     def __getattr__(self, name):
         return getattr(self.txn, name)
 
+    def is_timed(self, name):
+        """Every operation asks this, and `__getattr__` is reached only after an AttributeError has been made."""
+        return self.txn.is_timed(name)
+
     @property
     def used(self):
         """Bytes of the rows put so far."""

@@ -24,6 +24,17 @@ def values_pack(values, Py_ssize_t most, encode):
     return [packed_value(value, most) or encode(value) for value in values]
 
 
+def values_load(list payloads not None, load):
+    """Return the value of each encoding. `load` is rows.values.load, which the common scalars do not need."""
+    cdef list found = []
+    cdef bytes payload
+    for payload in payloads:
+        if payload is None:
+            raise TypeError("an encoding is bytes")
+        found.append(unpacked_value(load, text_of(payload), PyBytes_GET_SIZE(payload)))
+    return found
+
+
 cdef bytes packed_value(object value, Py_ssize_t most):
     cdef unsigned char[9] head
     cdef const char* data = NULL

@@ -27,15 +27,13 @@ of 0 whose id is just their prefix, so that a post to any other ledger needs no 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime
-from itertools import islice
-from operator import itemgetter
 from typing import Any, NamedTuple
 
-from crdtsync.datatypes.typeinfo import TypeInfo
+from crdtsync.datatypes.typeinfo import RowSource, TypeInfo
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import VALUES, movements_after, rows_remove, values_set
+from crdtsync.kernels import VALUES, MovementSum, movements_between, movements_read, rows_live, rows_remove, values_set
 from crdtsync.rows import times, values
 from crdtsync.rows.amounts import STEP_MAX
 from crdtsync.rows.hub_keys import HUB_SET_ASIDE, hub_row
@@ -48,7 +46,6 @@ from crdtsync.rows.txn import (
     VALUE,
     Txn,
     Verb,
-    all_siblings,
     arguments_of,
     put_value,
     rows_below,
@@ -63,6 +60,8 @@ SUM_TAIL = bytes([VALUES]) + b"s"  # never stored: the synthetic row in which `T
 CARRY_TAIL = MOVEMENT_TAIL + HUB_SET_ASIDE.encode()
 YIELDING = -1  # the revision of a movement that the hub has set aside or put back, which loses to every post
 NEVER = times.SECONDS_MIN * 1_000_000  # earlier than every valid time
+FOREVER = 2**63 - 1  # later than every valid time
+FEW = 16  # movements that are quicker to read than to sum up
 SKEW_MAX = 60_000_000  # a time that is further ahead of a member's clock comes from a wrong clock
 KEEP = 30 * 86_400  # s of movements that a fold spares by default
 # The encoding of an aware datetime: the extension's header, the wall-clock time and the offset, in microseconds.
@@ -94,19 +93,9 @@ def _movement_of(image: bytes | None) -> Movement | None:
     return _winner(versions) if versions else None
 
 
-def _movements(rows: list[Row]) -> list[Sequence[int]]:
-    """Return the revision, the time and the amount in each row; or nothing for a movement that is removed."""
-    return [each[0] if len(each) == 1 else each and _winner(each) for each in all_siblings(rows)]
-
-
-def _with_movements(rows: list[Row]) -> Iterator[tuple[Row, Sequence[int]]]:
-    """Yield each row that is not removed, with its movement."""
-    return filter(itemgetter(1), zip(rows, _movements(rows), strict=True))
-
-
-def _after(rows: list[Row], after: int) -> tuple[list[Row], int, int, int | None]:
-    """Return the movements that follow a time and their sum, and the number and latest time of all."""
-    return movements_after(rows, after, _movement_of)
+def _between(rows: list[Row], after: int, until: int) -> list[Row]:
+    """Return the rows of the movements with after < time <= until."""
+    return movements_between(rows, after, until, _movement_of)
 
 
 def _winner(versions: list[Any]) -> Movement:
@@ -184,7 +173,7 @@ def known_movement(txn: Txn, place: Place, rowkey: bytes, image: bytes | None) -
         return None
     skip = len(place.prefix + MOVEMENT_TAIL)
     id = rowkey[skip:]
-    for (carry, _), _ in _with_movements(list(rows_below(txn, head))):
+    for carry, _ in rows_live(list(rows_below(txn, head))):
         packed = hub_row(txn.get, carry[skip:].decode())
         if id in packed and (found := unpack(packed)[-1].get(id.decode())):  # the search spares most of the unpacking
             return Movement(YIELDING, found[1], found[0])
@@ -230,8 +219,14 @@ def _count(txn: Txn, place: Place, level: Any, at: Any) -> None:
 
 def _backdate(txn: Txn, place: Place, beyond: int, to: int) -> None:
     """Give another time to the movements that are dated `beyond` a time."""
-    ahead = [row for rows in slices_below(txn, place.prefix + MOVEMENT_TAIL) for row in _after(rows, beyond)[0]]
-    for (rowkey, _), (revision, _, amount) in _with_movements(ahead):
+    head = place.prefix + MOVEMENT_TAIL
+    slices: Iterable[list[Row]] = [first := txn.scan(head, b"", FEW)]
+    if len(first) == FEW:
+        if (total := txn.summary(place.prefix)) is not None and total.latest <= beyond:
+            return
+        slices = slices_below(txn, head)
+    for rowkey, image in [row for rows in slices for row in _between(rows, beyond, FOREVER)]:
+        revision, _, amount = _winner(siblings(image))
         put_value(txn, rowkey, values.encode([revision + 1, to, amount]))
 
 
@@ -253,8 +248,7 @@ def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
     if not NEVER < counted.at <= txn.now_us() + SKEW_MAX:  # an earlier count can replace one from the future
         return None
     rows = txn.scan(head, start, SLICE)
-    spared = set(_after(rows, min(until, counted.at))[0])
-    rows_remove(txn, [row for row in _after(rows, NEVER)[0] if row not in spared])
+    rows_remove(txn, _between(rows, NEVER, min(until, counted.at)))
     return rows[-1][0][len(head) :].decode() if len(rows) == SLICE else None
 
 
@@ -277,51 +271,59 @@ def load(txn: Txn, place: Place, payload: bytes) -> None:
 class Total:
     """The summary of one ledger: its count, and the sum of the movements after that."""
 
-    def __init__(self, rows: Iterable[Row], skip: int) -> None:
+    def __init__(self, rows: Sequence[Row], skip: int) -> None:
         self._count_image: bytes | None = None
         self.count = Count()
         self._counted_at: datetime | None = None
-        self.moved = 0
-        self._live = 0  # number of live movements
-        self._latest = NEVER  # no movement is later
-        rest = iter(rows)
-        while some := list(islice(rest, SLICE)):
-            if some[0][0][skip:] == COUNT_TAIL:  # it comes first
-                self.apply(COUNT_TAIL, None, some.pop(0)[1])
-            if some and some[-1][0][skip:] == SUM_TAIL:  # it comes last, and has no value once the key has expired
-                self.moved += sum(siblings(some.pop()[1]))
-            self._add(1, some)
+        self._sum = MovementSum(NEVER, _movement_of)
+        first, end = 0, len(rows)
+        if rows and rows[0][0][skip:] == COUNT_TAIL:
+            self.apply(COUNT_TAIL, None, rows[0][1])
+            first += 1
+        if rows and rows[-1][0][skip:] == SUM_TAIL:  # it has no value once the key has expired
+            self._sum.moved = sum(siblings(rows[-1][1]))
+            end -= 1
+        for at in range(first, end, SLICE):
+            self._sum.feed(list(rows[at : min(at + SLICE, end)]))
+
+    @classmethod
+    def stored(cls, bucket: RowSource, prefix: bytes) -> Total:
+        """Return the summary of a ledger in a bucket."""
+        counted = bucket.get(prefix + COUNT_TAIL)
+        total = cls([] if counted is None else [(COUNT_TAIL, counted)], 0)
+        bucket.feed(total._sum, prefix + MOVEMENT_TAIL)
+        return total
+
+    @property
+    def latest(self) -> int:
+        """A time that no movement follows."""
+        return self._sum.latest
 
     def apply(self, tail: bytes, before: bytes | None, after: bytes | None) -> bool:
         """Update the summary for one changed row. Returns False if it must be rebuilt from the rows."""
         if tail == COUNT_TAIL:
             stored, self.count, self._count_image = self.count, _count_of(after), after
             self._counted_at = None if self.count.at == NEVER else times.datetime_of(self.count.at)
-            if self.count.at >= self._latest:
-                self.moved = 0
+            self._sum.after = self.count.at
+            if self.count.at >= self.latest:
+                self._sum.moved = 0
                 return True
             return self.count.at == stored.at
         if before is not None:
-            self._add(-1, [(tail, before)])
+            self._sum.subtract([(tail, before)])
         if after is not None:
-            self._add(1, [(tail, after)])
+            self._sum.feed([(tail, after)])
         return True
-
-    def _add(self, sign: int, rows: list[Row]) -> None:
-        _, moved, live, latest = _after(rows, self.count.at)
-        self._live, self.moved = self._live + sign * live, self.moved + sign * moved
-        if latest is not None:
-            self._latest = max(self._latest, latest)
 
     def read(self, view: str) -> Any:
         """Return the level, or for the view "counted_at" the time of the count."""
-        return self._counted_at if view else self.count.level + self.moved
+        return self._counted_at if view else self.count.level + self._sum.moved
 
     def rows(self, prefix: bytes) -> list[Row]:
         """Return at most two rows that have the same value as the complete ledger."""
         rows = [] if self._count_image is None else [(prefix + COUNT_TAIL, self._count_image)]
-        if self._live:
-            rows.append((prefix + SUM_TAIL, values_set(None, 0, 1, values.encode(self.moved))))
+        if self._sum.live:
+            rows.append((prefix + SUM_TAIL, values_set(None, 0, 1, values.encode(self._sum.moved))))
         return rows
 
 
@@ -333,7 +335,7 @@ def value(rows: Sequence[Row], skip: int) -> int:
 
 def counted_at(rows: Sequence[Row], skip: int) -> Any:
     """Return the time of the latest count, or None."""
-    at = Total(rows[:1], skip).count.at
+    at = _count_of(rows[0][1]).at if rows and rows[0][0][skip:] == COUNT_TAIL else NEVER
     return None if at == NEVER else times.datetime_of(at)
 
 
@@ -345,10 +347,7 @@ def dump(rows: Sequence[Row], skip: int) -> list[dict[str, Any]]:
         entries.append({"level": counted.level, "at": times.datetime_of(counted.at)})
     skip += len(MOVEMENT_TAIL)
     for first in range(has_count, len(rows), SLICE):
-        entries += [
-            {"id": rowkey[skip:].decode(), "amount": amount, "at": times.datetime_of(at)}
-            for (rowkey, _), (_, at, amount) in _with_movements(list(rows[first : first + SLICE]))
-        ]
+        entries += movements_read(list(rows[first : first + SLICE]), skip, _movement_of)
     return entries
 
 
@@ -374,4 +373,4 @@ VERBS = (
 )
 REVISE = Verb("ledger.revise", revise, ARGUMENTS)  # only for the hub, so no client can name it
 VIEWS = {"counted_at": counted_at, "dump": dump}
-TYPE = TypeInfo(NAME, CODE, VERBS, value, value, NAME, views=VIEWS, load=LOAD, check=check, summary=Total)
+TYPE = TypeInfo(NAME, CODE, VERBS, value, value, NAME, views=VIEWS, load=LOAD, check=check, summary=Total.stored)

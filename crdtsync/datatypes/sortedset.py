@@ -14,9 +14,11 @@ concurrent values. The condition is a negative offset of the time, because relea
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from bisect import bisect_left
+from collections.abc import Sequence
 from decimal import Decimal
 from enum import IntEnum
+from operator import itemgetter
 from typing import Any
 
 from msgspec import msgpack
@@ -24,7 +26,7 @@ from msgspec import msgpack
 from crdtsync.datatypes.decimalcounter import CELLS, EXACT, SUFFIX_BYTES, add_to_cells, is_suffix, sum_of
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue, ValueTooLarge
-from crdtsync.kernels import VALUES, row_dead, row_payloads
+from crdtsync.kernels import VALUES, row_dead, row_payloads, rows_live, rows_scores
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -34,7 +36,6 @@ from crdtsync.rows.txn import (
     VALUE,
     Txn,
     Verb,
-    all_siblings,
     arguments_of,
     put_value,
     remove_below,
@@ -181,25 +182,19 @@ def load(txn: Txn, place: Place, payload: bytes) -> None:
         _set(txn, place, member, score)
 
 
-def value(rows: Iterable[Row], skip: int) -> list[list[Any]]:
+def value(rows: Sequence[Row], skip: int) -> list[list[Any]]:
     """Return [member, score] for each member, the lowest score first. A member is a str if it is UTF-8."""
-    scored, cells = list[Row](), dict[bytes, list[Row]]()
-    for row in rows:
-        if row[0][skip] == VALUES:
-            scored.append(row)
-        elif not row_dead(row[1]):
-            cells.setdefault(member_in(row[0], skip), []).append(row)
-    ranked: list[tuple[float | None, bytes]] = []
-    for first in range(0, len(scored), SLICE):
-        some = scored[first : first + SLICE]
-        for (rowkey, image), writes in zip(some, all_siblings(some), strict=True):
-            member = rowkey[skip + 1 :]
-            if len(writes) == 1 and member not in cells:
-                ranked.append((writes[0][1], member))
-            elif writes:
-                ranked.append((score_of(image, cells.pop(member, ())), member))
-    ranked += [(score_of(None, increments), member) for member, increments in cells.items()]
-    return [[values.text_or_bytes(member), score] for score, member in sorted(ranked)]
+    scored, cells = bisect_left(rows, True, key=lambda row: row[0][skip] != VALUES), dict[bytes, list[Row]]()
+    for row in rows_live(list(rows[scored:])):
+        cells.setdefault(member_in(row[0], skip), []).append(row)
+    ranked: list[list[Any]] = []
+    for first in range(0, scored, SLICE):
+        ranked += rows_scores(list(rows[first : min(first + SLICE, scored)]), skip + 1, cells, score_of)
+    if cells:  # of members whose row of values has been collected
+        ranked += [[values.text_or_bytes(member), score_of(None, increments)] for member, increments in cells.items()]
+        ranked.sort(key=lambda entry: _member(entry[0]))
+    ranked.sort(key=itemgetter(1))  # members with the same score stay in their order
+    return ranked
 
 
 def check(tail: bytes, payloads: list[Any]) -> None:

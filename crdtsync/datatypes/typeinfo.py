@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol
 
+from crdtsync.kernels import RowSink
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import Verb
+from crdtsync.rows.txn import Scanner, Verb
 
 # Interprets the rows of one object, tombstones included. The second argument is the length of the object's prefix.
 Reader = Callable[[Sequence[Row], int], Any]
+
+
+class RowSource(Scanner, Protocol):
+    """The bucket from which a summary is built."""
+
+    def get(self, rowkey: bytes) -> bytes | None:
+        """Return the encoded row, or None."""
+
+    def feed(self, sink: RowSink, prefix: bytes) -> None:
+        """Give a sink all rows that start with `prefix`."""
 
 
 class Summary(Protocol):
@@ -52,7 +63,8 @@ class TypeInfo(NamedTuple):
     # payloads. Raises ValueError or TypeError.
     check: Callable[[bytes, list[Any]], None] = _accept_any_row
     # For a type whose objects have many rows and a small value: builds the summary that is read in place of the rows.
-    summary: Callable[[Iterable[Row], int], Summary] | None = None
+    # It gets the object's prefix. Such a type's views, except "dump", depend only on the object's first row.
+    summary: Callable[[RowSource, bytes], Summary] | None = None
 
     @property
     def dump(self) -> Reader | None:

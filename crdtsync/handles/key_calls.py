@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from itertools import islice, pairwise
+from itertools import islice, pairwise, repeat
 from typing import Any, NamedTuple, cast
 
 from crdtsync.datatypes.conditions import UNCHANGED
@@ -47,10 +47,9 @@ class KeyCalls:
 
     def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
         """Return what `get` returns for each key, in order. Each value is read consistently."""
-        places = self._checked(places_of, keys)
         if self._bulk.writer is not None:  # embedded: there is no round trip to save, and `get` is compiled
-            return [self.get(place.name, default) for place in places]
-        return [single(found, default) for found in self._bulk.lookup(places)]
+            return list(map(self.get, self._checked(_several, keys), repeat(default)))
+        return [single(found, default) for found in self._bulk.lookup(self._checked(places_of, keys))]
 
     def __contains__(self, key: str) -> bool:
         return bool(self._bulk.exists(self._checked(everything_under, key)))
@@ -137,9 +136,13 @@ def expiry_of(key: str, seconds: Duration | None) -> Operation:
 
 def places_of(keys: Iterable[str]) -> list[Place]:
     """Return the untyped places of the keys. Raises InvalidKey."""
+    return [everything_under(key) for key in _several(keys)]
+
+
+def _several(keys: Iterable[str]) -> Iterable[str]:
     if isinstance(keys, str):
         raise InvalidKey("keys is a single str.", hint="Pass a list of keys, or use get().")
-    return [everything_under(key) for key in keys]
+    return keys
 
 
 class Updates(NamedTuple):

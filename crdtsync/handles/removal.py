@@ -15,7 +15,9 @@ from crdtsync.rows import values
 from crdtsync.rows.keys import Place, check_prefix
 from crdtsync.rows.txn import Verb
 
-KEYS_AT_ONCE = 256  # keys that `delete_prefix` deletes in one batch, during which other writers wait
+# Keys that `delete_prefix` deletes in one batch, during which other writers wait. The keys of a smaller batch would
+# enter the object cache (see PAGE_OPERATIONS in native/drafts.pxi).
+KEYS_AT_ONCE = 500
 
 
 def _removed_by(verb: Verb, place: Place, argument: Any) -> Place | None:

@@ -7,11 +7,12 @@ treats some distinct elements as equal (1 and True), so `.value` raises if the s
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Generic
 
 from crdtsync.datatypes import gset, orset
 from crdtsync.handles.base import SLICE, Handle, T
-from crdtsync.kernels import values_pack
+from crdtsync.kernels import values_load, values_pack
 from crdtsync.rows import values
 from crdtsync.rows.txn import Verb
 
@@ -54,10 +55,13 @@ class _Set(Handle, Generic[T]):
         They are read in slices. Elements that are added or removed concurrently may or may not be included; all others
         are included once.
         """
+        return chain.from_iterable(self._slices())
+
+    def _slices(self) -> Iterator[list[T]]:
         after = b""
         while True:
             elements = self._backend.elements(self._place, after, SLICE)
-            yield from map(values.load, elements)
+            yield values_load(elements, values.load)
             if len(elements) < SLICE:
                 return
             after = elements[-1]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.kernels import SetSize, rows_live
+from crdtsync.kernels import LiveCount, SetSize, rows_live
 from crdtsync.node.chunked_read import ChunkedRead
 from crdtsync.rows.keys import Place, name_of, object_prefix
 from crdtsync.rows.packed import Row
@@ -41,7 +41,7 @@ def read_summary(local: LocalReplica, name: str, prefix: bytes, view: str) -> An
     """Return a view, or for "" the value, of an object whose type has a summary. UNREAD stands for None."""
     with local.store.lock:
         bucket = _unexpired(local, name, prefix)
-        return UNREAD if bucket is None else bucket.summaries.of(bucket, prefix).read(view)
+        return UNREAD if bucket is None else bucket.summaries.read(bucket, prefix, view)
 
 
 def needs_summary(rows: list[Row]) -> bool:
@@ -80,9 +80,9 @@ def set_size(local: LocalReplica, name: str, prefix: bytes, is_one_step: bool = 
                 return None
             size = SetSize(0, b"") if known is None else known
             if size.start is not None:
-                rows, rest = bucket.scan_page(prefix, size.start, SCAN_SLICE)
-                size.live, size.start = size.live + len(rows_live(rows)), rest
-                if known is None and (rest is not None or len(rows) > FEW):
+                rest = bucket.feed_page(counted := LiveCount(), prefix, size.start, SCAN_SLICE)
+                size.live, size.start = size.live + counted.live, rest
+                if known is None and (rest is not None or counted.scanned > FEW):
                     bucket.cache.keep_size(prefix, size)
             if size.start is None:
                 return size.live

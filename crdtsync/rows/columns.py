@@ -89,7 +89,8 @@ def _as_int64(array: Array, what: str, dtype: type) -> Array:
             f"{what} is an array of {array.dtype} with {array.ndim} dimensions; it must be a column of integers.",
             hint="",
         )
-    return np.require(array, dtype, ["C", "A"])
+    column: Array = np.ascontiguousarray(array, dtype)
+    return column if column.flags.aligned else column.copy()
 
 
 def _as_list(column: Any, what: str) -> list[Any]:
@@ -267,7 +268,8 @@ def packed_of(column: Any, what: str, keys: Texts, encode: Callable[[Any], bytes
 
 def check_elements(keys: Texts, elements: Packed) -> None:
     """Raise ValueTooLarge if an element does not fit in its row key."""
-    sizes = np.diff(keys.offsets) + np.diff(elements.offsets) + 2
+    ends = keys.offsets + elements.offsets
+    sizes = ends[1:] - ends[:-1] + 2
     if len(sizes) and int(sizes.max()) > ROW_KEY_MAX:
         number = int((sizes > ROW_KEY_MAX).argmax())
         raise ValueTooLarge(

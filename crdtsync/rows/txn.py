@@ -7,7 +7,7 @@ from itertools import chain
 from typing import Any, NamedTuple, Protocol
 
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import SLOW_PATH, row_payloads, rows_payloads, rows_remove
+from crdtsync.kernels import SLOW_PATH, row_payloads, rows_remove
 from crdtsync.kernels import BoundedTxn as BoundedTxn
 from crdtsync.kernels import first_live as first_live
 from crdtsync.kernels import put_value as put_value
@@ -42,6 +42,9 @@ class Txn(Protocol):
 
     def scan(self, prefix: bytes, after: bytes = b"", limit: int = SLICE) -> list[Row]:
         """Return, in order, up to `limit` rows that start with `prefix` and follow `after`. Includes tombstones."""
+
+    def summary(self, prefix: bytes) -> Any:
+        """Return the summary of an object whose type has one, or None if this transaction has written to the object."""
 
     def is_timed(self, name: str) -> bool:
         """Return whether a key or a field of it has a deadline, or has had one during this transaction."""
@@ -119,12 +122,6 @@ def arguments_of(payloads: list[bytes], *names: str) -> list[Any]:
 def siblings(image: bytes | None) -> list[Any]:
     """Return the decoded concurrent values of a multi-value row. An absent row or a tombstone has none."""
     return [] if image is None else [values.load(payload) for payload in row_payloads(image)]
-
-
-def all_siblings(rows: list[Row]) -> list[list[Any]]:
-    """Return the `siblings` of each row, in no particular order within a row."""
-    found: list[list[Any]] = values.load(rows_payloads(rows))
-    return found
 
 
 def remove_row(txn: Txn, rowkey: bytes, image: bytes) -> None:

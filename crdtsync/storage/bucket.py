@@ -22,14 +22,15 @@ from crdtsync.kernels import (
     NUMBER,
     BucketState,
     Entries,
+    RowList,
+    RowSink,
     StoreLock,
     keys_named,
     layer_rows,
     layers_find,
     layers_newer,
-    listings_merge,
     log_read,
-    pairs_take,
+    range_scan,
     row_covered,
     row_log_dots,
 )
@@ -62,6 +63,7 @@ from crdtsync.storage.table.encoding import (
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 from crdtsync.storage.util.assign import Attribute
 
+FEED_ROWS = 4096  # rows per kernel call of `feed`, during which the GIL is held
 ANY = b""  # wildcard that stands for every physical key
 LIVE, HIDDEN, DROPPED = 0, 1, 2  # states: in use; receiving a snapshot transfer; waiting for its rows to be deleted
 
@@ -222,46 +224,50 @@ class Bucket(BucketState):
 
         Returns the rows and the key at which the next page starts, or None at the end of the range.
         """
-        start, stop = max(start, prefix), after(prefix) if prefix else None
+        found = RowList()
+        return found.rows, self.feed_page(found, prefix, start, limit, skip_damaged)
+
+    def feed(self, sink: RowSink, prefix: bytes) -> None:
+        """Give a sink all rows that start with `prefix`. Raises RowDamaged."""
+        start: bytes | None = b""
+        with self.lock:
+            while start is not None:
+                start = self.feed_page(sink, prefix, start, FEED_ROWS)
+
+    def feed_page(
+        self, sink: RowSink, prefix: bytes, start: bytes, limit: int, skip_damaged: bool = False
+    ) -> bytes | None:
+        """Like `scan_page`, but give the rows to a sink. After an error, the sink has some of them."""
+        start, stop, had = max(start, prefix), after(prefix) if prefix else None, sink.scanned
         reach = limit  # grows within a run of collected rows, which the table has until the next checkpoint
         with self.lock:
             while True:
-                rows, last_key = self._merge_sources(start, stop, reach, skip_damaged)
-                some, _ = pairs_take(iter(rows), limit, READ_BYTES_MAX)
-                if len(some) < len(rows):
-                    return some, some[-1][0] + b"\0"
+                layered, horizon = self._recent_rows(start, stop, reach)
+                last_key = range_scan(self, sink, start, stop, layered, horizon, limit, READ_BYTES_MAX)
+                if self.damaged and not skip_damaged:
+                    self._check_range_readable(start, last_key or stop)
                 if last_key is None:
-                    return rows, None
+                    return None
                 start = last_key + b"\0"
-                if rows:
-                    return rows, start
+                if sink.scanned > had:
+                    return start
                 reach = max(limit, min(2 * reach, DECODE_BATCH))
 
-    def _merge_sources(
-        self, start: bytes, stop: bytes | None, limit: int, skip: bool
-    ) -> tuple[list[Row], bytes | None]:
-        """Merge the table and the memtables. Return the rows and the last key covered, or None if no rows remain."""
-        found: list[Row] = []
-        layered: list[list[tuple[bytes, bytes | None]]] = []
-        ends: list[bytes] = []
-        if self.table_dirty:
-            rows = read_rows(self._snapshot(), self.number, start, stop, self.quarantine, limit)
-            found, more = pairs_take(rows, limit, READ_BYTES_MAX)
-            if more:
-                ends.append(found[-1][0])
+    def _recent_rows(
+        self, start: bytes, stop: bytes | None, limit: int
+    ) -> tuple[list[list[tuple[bytes, bytes | None]]], bytes | None]:
+        """Return each memtable's first rows of a range, and the row key after which some may be missing, if any."""
+        layered, horizon = [], None
         for layer in (self.frozen, self.active):
-            if layer is not None and layer.row_count():
-                keys = list(islice(layer.keys(start, stop), limit))
-                if len(keys) == limit:
-                    ends.append(keys[-1])
-                if keys:
-                    layered.append(layer_rows(layer, keys))
-        last_key = min(ends) if ends else None
-        if self.damaged and not skip:
-            self._check_range_readable(start, last_key or stop)
-        if not layered:
-            return found, last_key
-        return listings_merge([found, *layered], last_key), last_key
+            if layer is not None and layer.row_count() and (keys := list(islice(layer.keys(start, stop), limit))):
+                layered.append(layer_rows(layer, keys))
+                if len(keys) == limit and (horizon is None or keys[-1] < horizon):
+                    horizon = keys[-1]
+        return layered, horizon
+
+    def table_rows(self, start: bytes, stop: bytes | None, wanted: int) -> Iterator[Row]:
+        """Iterate over the table's rows of a range, and quarantine the corrupt ones. `range_scan` falls back on it."""
+        return read_rows(self._snapshot(), self.number, start, stop, self.quarantine, wanted)
 
     def _check_range_readable(self, start: bytes, last: bytes | None) -> None:
         """Raise RowDamaged if a row in the range is unreadable. Long row keys are compared by their stem."""

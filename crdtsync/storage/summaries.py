@@ -1,15 +1,17 @@
 """Summaries of objects that have many rows and a small value (ledgers), so that reading them does not scan the rows.
 
-A summary is built by one scan when its object is first read, and is then updated with every row that changes.
+A summary is built by one scan when its object's value is first needed, and is then updated with every row that changes.
 """
 
 from __future__ import annotations
 
+from typing import Any
+
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.typeinfo import Summary
+from crdtsync.datatypes.typeinfo import RowSource, Summary
 from crdtsync.rows.keys import MAP, after_object, name_of, object_prefix
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import SLICE, Scanner, rows_below
+from crdtsync.rows.txn import SLICE
 
 # Type bytes of the places that are, or may hold, an object with a summary.
 SUMMARIZED = (b"", MAP, *(code for code, info in TYPES.items() if info.summary is not None))
@@ -23,7 +25,7 @@ class Summaries:
     def __init__(self) -> None:
         self.by_name: dict[bytes, dict[bytes, Summary]] = {}  # key -> {object prefix: summary}
 
-    def rows(self, bucket: Scanner, prefix: bytes, limit: int | None = None) -> list[Row]:
+    def rows(self, bucket: RowSource, prefix: bytes, limit: int | None = None) -> list[Row]:
         """Return the rows under a prefix, replacing those of each summarized object with its summary's rows.
 
         Stops once it has `limit` rows. Raises RowDamaged.
@@ -50,10 +52,16 @@ class Summaries:
                 after, size = rows[-1][0], min(4 * size, SLICE)
         return found
 
-    def _summary_rows(self, bucket: Scanner, prefix: bytes) -> list[Row]:
+    def _summary_rows(self, bucket: RowSource, prefix: bytes) -> list[Row]:
         return self.of(bucket, prefix).rows(prefix)
 
-    def of(self, bucket: Scanner, prefix: bytes) -> Summary:
+    def read(self, bucket: RowSource, prefix: bytes, view: str) -> Any:
+        """Return a view of an object whose type has a summary, or for "" its value. Only the value builds a summary."""
+        if view and prefix not in self.by_name.get(name_of(prefix), ()):
+            return TYPES[prefix[-1:]].views[view](bucket.scan(prefix, b"", 1), len(prefix))
+        return self.of(bucket, prefix).read(view)
+
+    def of(self, bucket: RowSource, prefix: bytes) -> Summary:
         """Return the summary of an object whose type has one. Raises RowDamaged."""
         name = name_of(prefix)
         held = self.by_name[name] = self.by_name.pop(name, {})
@@ -61,7 +69,7 @@ class Summaries:
         if summary is None:
             build = TYPES[prefix[-1:]].summary
             assert build is not None
-            summary = held[prefix] = build(rows_below(bucket, prefix), len(prefix))
+            summary = held[prefix] = build(bucket, prefix)
             if len(self.by_name) > KEYS_MAX:
                 del self.by_name[next(iter(self.by_name))]
         return summary

@@ -34,6 +34,10 @@ class Txn(TxnState):
             unread = [key for key in rowkeys if key not in before and key not in active]
             before.update(zip(unread, self._bucket.below_many(unread), strict=True))
 
+    def summary(self, prefix: bytes) -> Any:
+        """Return the summary of an object whose type has one, or None if this transaction has written to the object."""
+        return None if self._own_keys(prefix, b"", 1) else self._bucket.summaries.of(self._bucket, prefix)
+
     def _with_own_rows(self, rows: list[Row], prefix: bytes, after: bytes, limit: int) -> list[Row]:
         """Complete `scan` for a range that is not of a small key, given the bucket's rows."""
         own_keys = self._own_keys(prefix, after, limit)

@@ -118,6 +118,9 @@ class Replica:
         found = sorted(row for row in self.rows.items() if row[0].startswith(prefix) and row[0] > after)
         return found[:limit]
 
+    def summary(self, prefix: bytes) -> None:
+        return None
+
     def timed_scopes(self, prefix: bytes) -> list[bytes]:
         return [rowkey[len(expiry.HEAD) :] for rowkey, _ in self.scan(expiry.HEAD + prefix, limit=1 << 60)]
 

@@ -81,11 +81,11 @@ def test_reading_a_ledger_does_not_scan_its_movements(crdtsync_node, monkeypatch
             stock.post(str(number), 1)
     assert stock.value == 2000
     stock.post("more", 5)
-    read, scan_page = [], Bucket.scan_page
-    monkeypatch.setattr(Bucket, "scan_page", lambda *args: (read.append(found := scan_page(*args)), found)[1])
+    sinks, feed_page = set(), Bucket.feed_page
+    monkeypatch.setattr(Bucket, "feed_page", lambda *args: sinks.add(args[1]) or feed_page(*args))
     assert (stock.value, crdtsync_node.get("p")) == (2005, {"stock": 2005})
     assert [item.value for item in crdtsync_node.items()] == [{"stock": 2005}]
-    assert sum(len(rows) for rows, _ in read) < 1200  # the listing reads one slice
+    assert sum(sink.scanned for sink in sinks) < 1200  # the listing reads one slice
 
 
 @pytest.mark.long

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from crdtsync import Node
-from crdtsync.rows.packed import Row
+from crdtsync.kernels import RowList, RowSink
 from crdtsync.storage import bucket
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.bulk import SCAN_SLICE
@@ -33,18 +33,24 @@ class CountingLock:
     def __exit__(self, *error: object) -> None:
         self._lock.__exit__(*error)
 
-    def read(self, rows: list[Row], resume_key: bytes | None) -> tuple[list[Row], bytes | None]:
-        self._rows += len(rows)
-        self._bytes += sum(len(key) + len(image) for key, image in rows)
+    def read(self, sink: RowSink, count: int) -> None:
+        self._rows += count
+        if isinstance(sink, RowList):
+            self._bytes += sum(len(key) + len(image) for key, image in sink.rows)
         self.most, self.most_bytes = max(self.most, self._rows), max(self.most_bytes, self._bytes)
-        return rows, resume_key
 
 
 def instrument(node: Node, monkeypatch: pytest.MonkeyPatch) -> CountingLock:
-    lock_stats, scan_page = CountingLock(node._store.lock), Bucket.scan_page
+    lock_stats, feed_page = CountingLock(node._store.lock), Bucket.feed_page
+
+    def counting(bucket: Bucket, sink: RowSink, *arguments: Any) -> bytes | None:
+        had, rest = sink.scanned, feed_page(bucket, sink, *arguments)
+        lock_stats.read(sink, sink.scanned - had)
+        return rest
+
     for owner in (node._store, node._store.core, node._store.wal):
         monkeypatch.setattr(owner, "lock", lock_stats)
-    monkeypatch.setattr(Bucket, "scan_page", lambda *args: lock_stats.read(*scan_page(*args)))
+    monkeypatch.setattr(Bucket, "feed_page", counting)
     return lock_stats
 
 
