@@ -36,6 +36,7 @@ Packing:
     packed_records  the fields of a new record as one row, in the write-ahead log and the memtable
     packed_entries  the fields of a map as one entry of a block
     record_chunks   packed records in the chunks of a snapshot
+    slices          the other rows of a snapshot, on their way to the row table
 
 Fast paths and API:
     state       attributes that compiled code accesses as C fields
@@ -163,6 +164,7 @@ include "batches.pxi"
 include "record_chunks.pxi"
 include "chunks.pxi"
 include "memtable.pxi"
+include "slices.pxi"
 include "sorting.pxi"
 include "bulk.pxi"
 include "page_writes.pxi"

@@ -154,6 +154,19 @@ cdef class Entries:
             values.append(block_bytes(value_in(self, number)))
         return keys, values
 
+    def part(self, Py_ssize_t start, Py_ssize_t stop):
+        """Return a copy of the entries at indexes range(start, stop), without spare room. It stays sorted."""
+        cdef Entries copied = Entries()
+        cdef Py_ssize_t number
+        cdef size_t size = 0
+        start, stop = max(start, 0), min(stop, self.size)
+        for number in range(start, stop):
+            size += <size_t>self.entries[number].key + self.entries[number].value
+        copied.expect(max(stop - start, 0), size + 1)  # even an empty key needs an address
+        copied.copy(self, start, stop)
+        copied.sorted_size = copied.size if self.sorted_size == self.size else 0
+        return copied
+
     def select(self, list ranges not None):
         """Return a copy of the entries at these indexes. It releases the GIL."""
         cdef Entries selected = Entries()

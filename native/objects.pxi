@@ -12,8 +12,9 @@
 # counts there as a row of the key that it is for. The *element filter* does the same for the row keys of set elements.
 # It is separate so that large sets do not crowd out the names.
 #
-# Rows change in only three functions, which all update the caches and the filters with no Python code in between:
-# `Writer.install_logged` for compiled writes, `layer_put_records` for packed records, and `layer_put` for all others.
+# Rows change in only four functions, which all update the caches and the filters with no Python code in between:
+# `Writer.install_logged` for compiled writes, `layer_put_records` and `layer_put_slice` for packed records and slices,
+# and `layer_put` for all others.
 # A batch of 500 operations or more caches only those of its records that were also written recently.
 #
 # A *packed key* is one bytes object with all rows of one key in order, tombstones included. Each row is the length of

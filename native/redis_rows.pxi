@@ -57,7 +57,7 @@ cdef class _Rows:
             return None
         if self.layers is None:
             self.layers = [layer for layer in (self.bucket.active, self.bucket.frozen) if layer is not None]
-            self.loose = [None if layer.records else layer.loose for layer in self.layers]
+            self.loose = [None if layer.packed_rows else layer.loose for layer in self.layers]
             self.cache, self.has_table = self.bucket.cache, self.bucket.table_dirty
             self.searched = [rows for rows in (*self.loose, *self.cache.generations) if type(rows) is dict]
         cdef Py_hash_t hashed = hash(rowkey)

@@ -7,6 +7,7 @@ cdef class LayerState:
     """The dirty rows of a bucket; see crdtsync.storage.memtable.Memtable."""
     cdef public dict loose
     cdef public dict records
+    cdef public list slices
     cdef public Py_ssize_t packed_rows
     cdef public bint is_shared
     cdef public dict origin
@@ -29,7 +30,8 @@ cdef class LayerState:
 
     @property
     def rows(self):
-        """All rows. This unpacks every packed record, and returns `loose`."""
+        """All rows. This unpacks every packed record and slice, and returns `loose`."""
+        self.unpack_slices()
         if self.records:
             for prefix in list(self.records):
                 self.unpack(prefix)
@@ -42,7 +44,20 @@ cdef class LayerState:
     cdef inline dict rows_of(self, bytes rowkey):
         if self.records and rowkey is not None:
             self.unpack_row(rowkey)
+        if self.slices and rowkey is not None:
+            unpack_slices_of(self, rowkey)
         return self.loose
+
+    def unpack_slices(self, bytes start not None=b"", bytes stop=None):
+        """Move to `loose` at least those rows of the packed slices with start <= key < stop."""
+        if self.slices:
+            unpack_slices_between(self, start, stop)
+
+    cdef int unshare(self) except -1:
+        """Call before unpacking, which must not change the dicts that a checkpoint reads."""
+        if self.is_shared:
+            self.loose, self.records, self.is_shared = self.loose.copy(), self.records.copy(), False
+        return 0
 
     cdef int unpack_row(self, bytes rowkey) except -1:
         cdef Py_ssize_t size = name_size(rowkey)
@@ -51,7 +66,9 @@ cdef class LayerState:
         return 0
 
     cdef inline int unpack_key(self, bytes head) except -1:
-        """Unpack the record, if any, of the key whose name with its NUL is `head`."""
+        """Unpack the rows of the key whose name with its NUL is `head`."""
+        if self.slices:
+            unpack_slices_of(self, head)
         return self.unpack(head + b"m") if self.records else 0
 
     cdef int unpack(self, bytes prefix) except -1:
@@ -61,8 +78,7 @@ cdef class LayerState:
         record = self.records.get(prefix)
         if record is None:
             return 0
-        if self.is_shared:
-            self.loose, self.records, self.is_shared = self.loose.copy(), self.records.copy(), False
+        self.unshare()
         fields_of(prefix, record, &walk)
         while next_field(&walk):
             rowkey = field_key(&walk)

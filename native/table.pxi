@@ -101,7 +101,6 @@ cdef class _RowEncoder:
         """Add the rows' old versions and long keys."""
         cdef Py_ssize_t at
         cdef DirtyRow* row
-        cdef bytes long_key
         for at in range(self.count):
             row = &self.rows[at]
             if PyDict_GET_SIZE(origin):
@@ -109,11 +108,14 @@ cdef class _RowEncoder:
                     self.hint_origins(origin, at)
                 self.own(&row.old, origin.get(<object>row.rowkey))
             if text_in(row.rowkey).size > PLAIN_MAX:
-                long_key = physical(self.number, <object>row.rowkey)
-                if not PREFIX <= len(long_key) <= KEY_MAX:
-                    raise ValueError("a physical key has 4 to 511 bytes")
-                self.own(&row.long_key, long_key)
+                self.own(&row.long_key, self.long_key_of(<object>row.rowkey, physical))
         return 0
+
+    cdef bytes long_key_of(self, bytes rowkey, physical):
+        cdef bytes long_key = physical(self.number, rowkey)
+        if not PREFIX <= len(long_key) <= KEY_MAX:
+            raise ValueError("a physical key has 4 to 511 bytes")
+        return long_key
 
     cdef int hint_origins(self, dict origin, Py_ssize_t first) except -1:
         """Prefetch the entries in `origin` of the next rows."""
@@ -154,20 +156,21 @@ cdef class _RowEncoder:
 
     cdef int encode_all(self) except -1 nogil:
         cdef Py_ssize_t at
+        cdef const DirtyRow* row
         for at in range(self.count):
             self.hint_row(at + 2 * AHEAD)
             if at + AHEAD < self.count:
                 hint_start(text_in(self.rows[at + AHEAD].image))
                 hint_start(text_in(self.rows[at + AHEAD].old))
-            self.encode(&self.rows[at])
+            row = &self.rows[at]
+            self.encode(text_in(row.rowkey), text_in(row.image), text_in(row.old), text_in(row.long_key))
         return 0
 
-    cdef int encode(self, const DirtyRow* row) except -1 nogil:
+    cdef int encode(self, BlockText rowkey, BlockText image, BlockText old, BlockText long_key) except -1 nogil:
         cdef Key key
         cdef Image new_row, old_row
         cdef bint is_dead = False, was_dead = False
-        cdef BlockText rowkey = text_in(row.rowkey), image = text_in(row.image), old = text_in(row.old)
-        make_key(&key, self.number, rowkey, text_in(row.long_key))
+        make_key(&key, self.number, rowkey, long_key)
         empty_image(&new_row, PRESENCE)
         empty_image(&old_row, PRESENCE)
         if image.data != NULL:

@@ -183,9 +183,11 @@ class Bucket(BucketState):
 
         The result is valid only while the caller holds the lock, and only for objects outside maps.
         """
-        layers = [self.active.loose]
-        if self.frozen is not None:
-            layers.append(self.frozen.loose)
+        layers = []
+        for layer in (self.active, self.frozen):
+            if layer is not None:
+                layer.unpack_slices()
+                layers.append(layer.loose)
         if not self.table_dirty:
             return tuple(layers), None
         return (*layers, *self.cache.generations), self.below
@@ -505,6 +507,12 @@ class Bucket(BucketState):
         updated = self._index(keys, images, before, are_collected)
         self.active.add_rows(keys, _listed(images), _listed(before), self.objects)
         self.summaries.attach(updated)
+
+    def install_slice(self, rows: Entries, last: Clock) -> None:
+        """Like `install`, for a packed slice (native/slices.pxi) whose events `last` covers."""
+        self.summaries.by_name.clear()
+        self.cache.clear()  # it may know one of the rows to be absent, and a checkpoint replaces only loose rows
+        self.active.add_slice(rows, last, self.objects)
 
     def _index(
         self, keys: list[bytes], images: Images, before: Images, are_collected: bool = False, is_local: bool = False

@@ -135,9 +135,12 @@ class GarbageCollector:
 
         Large memtables are skipped: they will soon be in the table, which indexes its tombstones.
         """
-        active, frozen = bucket.active.loose, {} if bucket.frozen is None else bucket.frozen.loose
-        if len(active) + len(frozen) > MEMTABLE_ROWS_MAX:
+        layers = [layer for layer in (bucket.active, bucket.frozen) if layer is not None]
+        if sum(len(layer.loose) + sum(map(len, layer.slices)) for layer in layers) > MEMTABLE_ROWS_MAX:
             return {}
+        for layer in layers:
+            layer.unpack_slices()
+        active, frozen = bucket.active.loose, {} if bucket.frozen is None else bucket.frozen.loose
         return frozen | active if frozen else active
 
     def _stable_in_table(self, bucket: Bucket, stable: Clock, now_stamp: int, done: GcResult) -> dict[bytes, bytes]:

@@ -6,8 +6,9 @@ refer to memtables.
 
 A page of new records enters as *packed records* (native/packed_records.pxi), which become ordinary rows
 when something looks at them. A load that nobody reads thus reaches the checkpoint without an object for each field.
-`rows` unpacks all of them and is always right. `rows_for` and `keys` unpack only what they are asked about. `loose`
-unpacks nothing, and suits code that needs no live field of a map.
+The other rows of a snapshot enter as *packed slices* (native/slices.pxi), which are unpacked in the same way.
+`rows` unpacks everything and is always right. `rows_for` and `keys` unpack only what they are asked about. `loose`
+unpacks nothing. After `unpack_slices`, it suits code that needs no live field of a map.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import overload
 from sortedcontainers import SortedList
 
 from crdtsync.kernels import (
+    Entries,
     LayerState,
     ObjectCache,
     Sorter,
@@ -30,6 +32,7 @@ from crdtsync.kernels import (
     layer_log,
     layer_put,
     layer_put_records,
+    layer_put_slice,
     records_keys,
     records_rows,
     rows_digest,
@@ -96,6 +99,7 @@ class Memtable(LayerState):
         "_packed",
         "_ranges",
         "_received",
+        "_received_slices",
         "_searched",
         "_zones",
         "has_received_records",
@@ -103,10 +107,11 @@ class Memtable(LayerState):
     )
 
     def __init__(self) -> None:
-        self.loose: dict[bytes, bytes | None] = {}  # the rows that are not in a packed record
+        self.loose: dict[bytes, bytes | None] = {}  # the rows that are not in a packed record or slice
         self.records: dict[bytes, bytes] = {}  # packed records by prefix; `loose` has no row with such a prefix
-        self.packed_rows = 0  # their number of fields
-        self.is_shared = False  # a checkpoint reads both dicts, so unpacking a record has to replace them with copies
+        self.slices: list[Entries] = []  # packed slices in key order; `loose` has none of their rows
+        self.packed_rows = 0  # the number of rows in both
+        self.is_shared = False  # a checkpoint reads both dicts, so unpacking has to replace them with copies
         self._packed: tuple[bytes, bytes] | None = None  # their row keys are at least the first, and below the second
         self.origin: dict[bytes, bytes | None] = {}  # each row's encoding below this memtable, if it had one
         # Rows changed since the last `fold`, with the encoding that it counted. None before the first: all rows.
@@ -118,6 +123,7 @@ class Memtable(LayerState):
         self._large: list[Arrived] = []  # like `arrived`, for batches that `some_beyond` does not log
         self._large_last: list[dict[int, int]] = []  # a version vector of each, as far as they have been computed
         self._received: list[dict[bytes, bytes]] = []  # packed records from a peer whose rows are not in `arrived` yet
+        self._received_slices: list[tuple[Entries, dict[int, int]]] = []  # not in `_large` yet; with covering vectors
         self.has_received_records = False
         self.runs: list[Run] = []  # events of local batches that are not in the event log yet
         self.size = 0  # approximate bytes of the WAL records that produced the rows, of `origin` and of overhead
@@ -134,12 +140,12 @@ class Memtable(LayerState):
         self._ragged: set[int] = set()  # actors whose event log is not sorted by seq
 
     def row_count(self) -> int:
-        """Return the number of rows, including the fields of packed records."""
+        """Return the number of rows, including those in packed records and slices."""
         return len(self.loose) + self.packed_rows
 
     def rows_among(self, rowkeys: list[bytes]) -> dict[bytes, bytes | None]:
         """Like `rows_for`, for many row keys."""
-        for rowkey in rowkeys if self.records else ():
+        for rowkey in rowkeys if self.packed_rows else ():
             self.rows_for(rowkey)
         return self.loose
 
@@ -166,6 +172,15 @@ class Memtable(LayerState):
         self.add_records(records, objects)
         self._received.append(records)
 
+    def add_slice(self, rows: Entries, last: dict[int, int], objects: ObjectCache) -> None:
+        """Add a packed slice, whose events `last` covers. They are added to the event log lazily."""
+        self._received_slices.append((rows, last))
+        try:
+            layer_put_slice(self, rows, objects)
+        except MemoryError:
+            self._received_slices.pop()
+            raise
+
     def beyond(self, actor: int, seq: int) -> Iterator[bytes]:
         """Iterate over the row keys of an actor's events after `seq`, newest first, including superseded events."""
         self._log_all_arrived(actor, seq)
@@ -178,6 +193,7 @@ class Memtable(LayerState):
         Of a large received batch with such an event, it returns all keys. A peer mostly lacks all of them or none, and
         logging a row costs several times as much as finding that the peer has it.
         """
+        self._list_slices(actor, seq)
         self._log_arrived(actor, seq)
         if len(self.runs) > RUNS_SEARCHED:
             self._log_runs()
@@ -193,6 +209,15 @@ class Memtable(LayerState):
                 start = max(seq + 1 - first, 0)
                 found += keys[start : start + most - len(found)]
         return found
+
+    def _list_slices(self, actor: int, seq: int) -> None:
+        """Make a large batch of each received slice that may have an event of an actor after `seq`."""
+        for at in reversed(range(len(self._received_slices))):
+            rows, last = self._received_slices[at]
+            if last.get(actor, 0) > seq:
+                keys, images = rows.columns()
+                self._large.append((keys, [*images], [None] * len(keys)))
+                del self._received_slices[at]
 
     def _large_beyond(self, actor: int, seq: int) -> list[list[bytes]]:
         """Return the keys of each large received batch that has an event of an actor after `seq`."""
@@ -232,6 +257,7 @@ class Memtable(LayerState):
 
     def _log_all_arrived(self, actor: int, seq: int) -> None:
         """Like `_log_arrived`, for the large batches too."""
+        self._list_slices(actor, seq)
         if self._large and self._large_beyond(actor, seq):
             self.arrived += self._large
             self._large_last, self._large = [], []
@@ -275,6 +301,7 @@ class Memtable(LayerState):
         """Return the row keys with start <= key < stop, in order. Their rows are then in `loose`."""
         if (of_key := layer_keys(self, start, stop)) is not None:
             return of_key
+        self.unpack_slices(start, stop)
         if self.records and self._packed and start < self._packed[1] and (stop is None or stop > self._packed[0]):
             self._unpack_range(start, stop)
         if stop is not None and len(self._fresh) - self._sorted > MANY:

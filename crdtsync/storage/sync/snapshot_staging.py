@@ -27,11 +27,12 @@ from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
 from crdtsync.storage.core import COPIED_SLICES, Core
 from crdtsync.storage.identity import Identity
+from crdtsync.storage.memtable import AFTER_SYSTEM
 from crdtsync.storage.sync.delta_apply import DeltaApplier, Images
 from crdtsync.storage.sync.validate import NO_BOUND, NOTHING, ValidatedChunk, check_clock
 from crdtsync.storage.table.encoding import flat, unflat
 from crdtsync.storage.wal import record_types
-from crdtsync.storage.wal.record_types import payload, payload_of
+from crdtsync.storage.wal.record_types import payload, payload_of, payload_of_slice
 
 BEGINNING = b"\0"  # the resume point before the first complete chunk; it sorts before every row key
 END = b"\xff"  # sorts after every key name and field name, which are UTF-8
@@ -223,7 +224,7 @@ class SnapshotStaging:
             self.put_state(hidden, {**hidden.staged, "finish": None})
 
     def _add_chunk(self, hidden: Bucket, staged: ValidatedChunk, resume: bytes) -> None:
-        """Stage a chunk in slices. Its rows beyond all staged ones need no lookup, and such records stay packed."""
+        """Stage a chunk in slices. Its rows beyond all staged ones need no lookup, and stay packed."""
         core = self._core
         rows, records = staged.entries(core.actors.index), staged.records(core.actors.index)
         end, records_end = self._end(hidden), next(reversed(records)) + END if records else b""
@@ -234,10 +235,10 @@ class SnapshotStaging:
         self._ends[hidden.number] = max(end, rows.key(len(rows) - 1) or b"", records_end)
         if records:
             self._add_records(hidden, records, staged.record_bytes, staged.part.record_rows - len(fields))
-        size = COPIED_SLICES * core.slice_rows
+        size, events = COPIED_SLICES * core.slice_rows, core.actors.to_indexes(staged.most({}))
         for at in range(0, max(len(rows), 1), size):
             last = at + size >= len(rows)
-            self._add_slice(hidden, *rows.columns(at, at + size), end, resume if last else None)
+            self._add_slice(hidden, rows.part(at, at + size), events, end, resume if last else None)
             if not last:
                 core.let_others_in()
 
@@ -262,14 +263,22 @@ class SnapshotStaging:
             hidden.active.add_received_records(records, hidden.objects)
             core.add_dirty(hidden, size, rows)
 
-    def _add_slice(
-        self, hidden: Bucket, keys: list[bytes], images: list[bytes], end: bytes, resume: bytes | None
-    ) -> None:
-        with self._core.lock:
+    def _add_slice(self, hidden: Bucket, rows: Entries, events: Clock, end: bytes, resume: bytes | None) -> None:
+        """Stage sorted rows, whose events `events` covers. No row that was staged earlier is above `end`."""
+        core = self._core
+        with core.lock:
             assert hidden.staged is not None
-            before: Images = [None] * len(keys) if keys and keys[0] > end else layer_find(hidden, keys)
             state = hidden.staged if resume is None else {**hidden.staged, "resume": resume}
-            self.put_rows(hidden, (record_types.STAGED, hidden.number, state), keys, images, before)
+            head = record_types.STAGED, hidden.number, state
+            if (rows.key(0) or b"") > max(end, AFTER_SYSTEM):
+                data = payload_of_slice(rows, *head)
+                core.wal.journal.append(data)
+                hidden.install_slice(rows, events)
+                core.add_dirty(hidden, len(data), len(rows))  # as much as they take once something has unpacked them
+            else:
+                keys, images = rows.columns()
+                is_new = keys and keys[0] > end
+                self.put_rows(hidden, head, keys, images, [None] * len(keys) if is_new else layer_find(hidden, keys))
             hidden.staged, hidden.meta_dirty = state, True
 
     def _join_rows(self, hidden: Bucket, rows: list[Row], t0: Clock) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.vector import Clock, join
-from crdtsync.kernels import TableChanges, puts_overlap, puts_unpack, table_records, table_rows
+from crdtsync.kernels import Entries, TableChanges, puts_overlap, puts_unpack, table_records, table_rows, table_slices
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.memtable import ROW_OVERHEAD, Memtable
 from crdtsync.storage.table.encoding import BUCKETS, DEAD, LOG, ROWS, encode_meta, physical, prefix
@@ -24,8 +24,9 @@ class FrozenBucket(NamedTuple):
 
     bucket: Bucket
     layer: Memtable
-    rows: dict[bytes, bytes | None]  # the memtable's loose rows and packed records, which readers do not change
+    rows: dict[bytes, bytes | None]  # the memtable's loose rows, records and slices, which readers do not change
     packed: dict[bytes, bytes]
+    slices: list[Entries]
     clock: Clock
     durable: Clock  # counts as synced after the commit; empty for a hidden bucket, which may go live meanwhile
     stale: dict[str, list[bytes]]  # database -> keys to delete first
@@ -37,7 +38,8 @@ def freeze(bucket: Bucket) -> tuple[FrozenBucket, list[Attribute]]:
     clock = dict(bucket.clock)
     durable = {} if bucket.state == HIDDEN else clock
     layer = bucket.active
-    frozen = FrozenBucket(bucket, layer, layer.loose, layer.records, clock, durable, bucket.stale, bucket.encode())
+    contents = layer.loose, layer.records, list(layer.slices)
+    frozen = FrozenBucket(bucket, layer, *contents, clock, durable, bucket.stale, bucket.encode())
     changes: list[Attribute] = [
         (layer, "is_shared", True),
         (bucket, "frozen", layer),
@@ -58,10 +60,15 @@ class TableDelta:
         self.digest = 0  # amount to add to the digest
         self.long_keys = False  # whether a row key is too long for the table
 
+    def add(self, rows: int, dead: int, size: int, digest: int) -> None:
+        """Add the changes by one part of a memtable."""
+        self.rows, self.dead, self.size = self.rows + rows, self.dead + dead, self.size + size
+        self.digest = (self.digest + digest) % 2**128
+
 
 def make_room(buckets: list[FrozenBucket], changes: Changes) -> None:
     """Allocate a commit's puts at once, since growing would copy them. Pages that stay unused cost nothing."""
-    count = sum(len(each.rows) + len(each.packed) for each in buckets)
+    count = sum(len(each.rows) + len(each.packed) + sum(map(len, each.slices)) for each in buckets)
     logged = sum(max(each.layer.size - ROW_OVERHEAD * each.layer.row_count(), 0) for each in buckets)
     size = min(logged + ENTRY_BYTES * count, ROW_BYTES_MAX * count, EXPECTED_BYTES_MAX)
     changes.puts[ROWS].expect(count, size)
@@ -81,9 +88,11 @@ def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
         tally.long_keys = True
         return physical(number, rowkey)
 
-    tally.rows, tally.dead, tally.size, tally.digest = table_rows(number, rows, origin, table_changes, long_key)
+    tally.add(*table_rows(number, rows, origin, table_changes, long_key))
+    if frozen.slices:
+        tally.add(*table_slices(number, frozen.slices, table_changes, long_key))
     fields, size, digest = table_records(number, frozen.packed, puts[ROWS], puts[LOG])
-    tally.rows, tally.size, tally.digest = tally.rows + fields, tally.size + size, (tally.digest + digest) % 2**128
+    tally.add(fields, 0, size, digest)
     return tally
 
 

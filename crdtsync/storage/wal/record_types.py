@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.kernels import PACKED_RECORD, cell_at, pairs_pack, records_rows, row_context
+from crdtsync.kernels import PACKED_RECORD, Entries, cell_at, pairs_pack, records_rows, row_context, slice_pack
 from crdtsync.membership.records import Ballot, Holding, MemberRecord
 from crdtsync.storage.table.encoding import pack, unpack
 
@@ -116,3 +116,8 @@ def payload_of(
     """Encode a payload of `items` followed by rows, and then packed `records`, in the layout of `rows_flat`."""
     head = pack((*items, msgspec.Raw(rows_head(len(keys) + len(records or ())))))  # ends with the array's header
     return pairs_pack(keys, images if type(images) is list else list(images), head, records)
+
+
+def payload_of_slice(rows: Entries, *items: Any) -> bytes:
+    """Like `payload_of`, for the rows of a packed slice."""
+    return slice_pack(rows, pack((*items, msgspec.Raw(rows_head(len(rows))))))
