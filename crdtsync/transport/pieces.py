@@ -3,7 +3,8 @@
 gRPC delivers a message only when it is complete, and its pings wait behind everything that has been written. On a slow
 line, one large frame would therefore look like a dead peer to both ends. Two rules prevent that:
 
-- A piece is a quarter of the window, so both ends hear of each other several times a second.
+- A piece is a quarter of the window, so both ends hear of each other several times a second. If the last receipt has
+  shown that the line takes more in that time, a piece may fill the window, since each costs both ends a call of gRPC.
 - The window, which limits the unconfirmed bytes, is what the line has carried in the last round trip plus
   QUEUE_SECONDS. It grows exponentially on a fast line, until frames fit into one piece, and shrinks on an idle one.
 
@@ -58,6 +59,7 @@ class Splitter:
         self._confirmed: deque[tuple[float, int]] = deque()  # the time and the bytes of each recent receipt
         self._confirmed_bytes = 0
         self._round_trip = math.inf  # the shortest so far, which includes no queue
+        self._rate = 0.0  # bytes a second that the line has carried at least, according to the last recent receipt
         self._rest, self._began_at = memoryview(b""), 0.0
 
     @property
@@ -87,7 +89,9 @@ class Splitter:
 
     def take(self, now: float) -> bytes:
         """Return the next piece of the frame."""
-        size = self._window(now) // PIECES_PER_WINDOW
+        window = self._window(now)
+        carried = self._rate * QUEUE_SECONDS / PIECES_PER_WINDOW if self._confirmed else 0
+        size = max(window // PIECES_PER_WINDOW, int(min(carried, window - self.unconfirmed_bytes)))
         content, self._rest = self._rest[:size], self._rest[size:] or memoryview(b"")  # an empty slice keeps the frame
         kind = MORE if self._rest else LAST
         if self._compressor is not None:
@@ -107,8 +111,10 @@ class Splitter:
         self.unconfirmed_bytes -= size
         self._confirmed.append((now, size))
         self._confirmed_bytes += size
-        self._round_trip = min(self._round_trip, now - pieces[-1].sent_at)
-        if pieces[-1].bytes_in_flight >= FAST_RATE * (now - pieces[-1].sent_at):
+        seconds = now - pieces[-1].sent_at
+        self._round_trip = min(self._round_trip, seconds)
+        self._rate = pieces[-1].bytes_in_flight / seconds if seconds > 0 else math.inf
+        if self._rate >= FAST_RATE:
             self._fast_at = now
         if is_slow := now - pieces[0].frame_began_at - self._round_trip >= SLOW_SECONDS:
             self._slow_at = now

@@ -52,10 +52,24 @@ def test_the_line_is_kept_busy_with_a_short_queue(rate: int, round_trip: float) 
     assert longest_queue < 2 * (0.5 + round_trip + 24 * KIB / rate)
 
 
+@pytest.mark.parametrize("round_trip", [0.0, 0.02])
+def test_a_fast_line_takes_few_pieces_from_the_start(round_trip: float) -> None:
+    splitter, now, pieces = Splitter(), 0.0, 0
+    splitter.begin(bytes(256 * KIB), now)
+    while splitter.has_more:
+        count = 0
+        while splitter.has_more and splitter.has_room(now):
+            splitter.take(now)
+            count += 1
+        now, pieces = now + round_trip, pieces + count
+        splitter.confirm(RECEIPT * count, now)
+    assert pieces == 8  # four that fill the first window, and then one for each round trip
+
+
 def test_the_window_shrinks_while_the_link_is_idle() -> None:
     splitter, sizes = Splitter(), []
     splitter.begin(bytes(8 * MIB), 0.0)
-    for now in [0.001 * step for step in range(20)] + [60.0]:
+    for now in [0.001 * step for step in range(8)] + [60.0]:
         sizes.append(len(splitter.take(now)) - len(MORE))
         splitter.confirm(RECEIPT, now)
     assert sizes[0] == sizes[-1] == PIECE_BYTES_MIN < sizes[-2] / 20
