@@ -502,7 +502,10 @@ class Network:
             self._give_up_if_incompatible(fresh)
             if self._clock.monotonic() >= deadline:
                 raise self._local.refused(self._join_timed_out(addresses, fresh, seconds))
-            self.machine.sleep(JOIN_POLL_INTERVAL)
+            if self.state == states.JOINING:
+                self._await(lambda: self.state != states.JOINING, JOIN_POLL_INTERVAL)
+            else:
+                self.machine.sleep(JOIN_POLL_INTERVAL)
         return self.state
 
     def _give_up_if_incompatible(self, fresh: list[str]) -> None:

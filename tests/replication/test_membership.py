@@ -36,6 +36,14 @@ def test_a_sponsor_counts_its_joiner_durably_before_it_answers() -> None:
     assert {record.node: record.state for record in accept.members} == {"n0": MEMBER, "j": JOINING}
 
 
+def test_a_joiner_asks_as_soon_as_it_has_heard_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.replication.cluster.bootstrap.STEP", 3600.0)
+    cluster, nodes = mesh(1)
+    joiner = cluster.node("j")
+    joiner.start(join=(nodes[0].address,))
+    cluster.until(lambda: joiner.engine.state == "member")
+
+
 def test_joiner_neither_writes_nor_sends_rows_before_it_is_bootstrapped() -> None:
     cluster, nodes = mesh(1)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)

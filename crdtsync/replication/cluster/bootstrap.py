@@ -163,6 +163,11 @@ class Bootstrap:
             self.lists[hello.node] = hello.members
 
     # -- finding a sponsor
+    def on_first_heartbeat(self, peer: Peer) -> None:
+        """Ask a member that has just become eligible at once, unless another is asked or preferred."""
+        if peer.state == states.MEMBER and not (self.sponsor or self.asked) and self.through in ("", peer.node):
+            self.step_at = min(self.step_at, self.ctx.now)
+
     def _request_sponsor(self) -> None:
         ctx = self.ctx
         if self.asked and ctx.now < self.asked_at + ANSWER_TIMEOUT:

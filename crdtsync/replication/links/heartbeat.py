@@ -294,7 +294,9 @@ class Heartbeats:
 
     def _note_during_bootstrap(self, peer: Peer, announce: Announce) -> None:
         """Record a heartbeat's vectors and member list during bootstrap, without counting them for GC."""
-        peer.announced = True
+        if not peer.announced:
+            peer.announced = True
+            self.bootstrap.on_first_heartbeat(peer)
         if _listed(announce):
             peer.last_announce = announce
             self.dialer.hint(announce.members)
