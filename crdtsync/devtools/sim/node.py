@@ -483,7 +483,8 @@ class SimNode:
 
     def _after_write(self) -> None:
         """Notify the engine, and record how far ahead the clock that may have stamped the write was."""
-        self.cluster.ahead = max(self.cluster.ahead, (self.wall_ms() - self.world.wall_ms()) / 1000)
+        latest_ms = self.wall_ms() + max(self.store.core.hybrid.offset_ms, 0)  # a correction can outlast a jump
+        self.cluster.ahead = max(self.cluster.ahead, (latest_ms - self.world.wall_ms()) / 1000)
         if self._concurrent:  # the engine's thread may be the one that waits for the disk
             self._push_soon()
         else:
