@@ -21,6 +21,7 @@ Replication:
 
 Storage:
     wal_tail    appending records to the write-ahead log
+    wal_records appending a record and applying it, atomically
     sync_queue  the threads that wait for the disk
     memtable    batched memtable lookups and inserts
     objects     the object cache
@@ -45,12 +46,12 @@ Fast paths and API:
     fast_write  single writes, and the store's lock
     drafts      several operations in one transaction
     transactions  reading, writing and removing the rows of a transaction
-    verbs       running the operations of a transaction
+    verbs       applying a batch, running its operations, and the verbs that write one row
     commits     beginning and committing a transaction
     request_ids the table of request ids
     expiry_rules  what an operation on a key with a deadline does
     movements   the loops over a ledger's movements
-    records     dicts written to maps
+    records     dicts written to maps, and the loops of saving an object
     batches     opening a batch, adding an operation, and applying a small batch
     bulk        columnar reads and writes
     feed        the change feed's inner loops
@@ -179,6 +180,7 @@ include "expiry.pxi"
 include "expiry_rules.pxi"
 include "movements.pxi"
 include "request_ids.pxi"
+include "wal_records.pxi"
 include "commits.pxi"
 include "verbs.pxi"
 include "tombstones.pxi"

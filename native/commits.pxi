@@ -1,21 +1,5 @@
 # Running and committing a transaction, with or without a request id.
 
-cdef extern from *:
-    """
-    #if PY_VERSION_HEX >= 0x030C0000
-    #define frames_left() (PyThreadState_Get()->py_recursion_remaining)
-    #else
-    #define frames_left() (PyThreadState_Get()->recursion_remaining)
-    #endif
-    """
-    int frames_left()
-
-
-def ensure_stack_headroom(int frames):
-    """Raise RecursionError now, before anything is written, if `frames` more nested calls would."""
-    if frames_left() <= frames:
-        raise RecursionError("maximum recursion depth exceeded before a write")
-
 
 cdef class Commits:
     """The everyday part of crdtsync.storage.writes.LocalWrites, which has the methods for the rare steps."""
@@ -23,6 +7,7 @@ cdef class Commits:
     cdef public object _catalog
     cdef public object _identity
     cdef Writer writer
+    cdef LogState wal
     cdef object txn_class, outcome_class, encode
     cdef bint is_edge
 
@@ -32,7 +17,7 @@ cdef class Commits:
             raise TypeError("the classes must be subclasses of TxnState and tuple")
         self._core, self._catalog, self._identity, self.writer = core, catalog, identity, core.writer
         self.txn_class, self.outcome_class, self.encode = txn_class, outcome_class, encode
-        self.is_edge = core.config.is_edge
+        self.wal, self.is_edge = core.wal, core.config.is_edge
 
     def transact(self, str name not None, ops, bint wait=True, bint ignore_actor_limit=False):
         """Run `ops(txn)` on a bucket. Its writes take effect atomically, or not at all if it raises.
@@ -89,16 +74,13 @@ cdef class Commits:
             self._core.wal.wait_durable(record)
         return answer
 
-    def outcome_of(self, TxnState txn not None):
-        """Return the WriteOutcome of a transaction that has just run."""
-        return self.outcome(txn, txn.first)
-
     cdef object outcome(self, TxnState txn, first):
         fields = (txn.actor, txn.next - 1, False, txn.result, first) if txn.keys else (0, 0, False, txn.result, 0)
         return tuple.__new__(self.outcome_class, fields)
 
     cdef int enter(self, bint wait) except -1:
-        self._core.wal.check_usable()
+        if self.wal._journal is None or self.writer.forks != FORKS:
+            self._core.wal.check_usable()
         if wait and self.writer.lock.owned():
             self._core.check_not_reentrant()
         return self.writer.lock.enter()
@@ -146,11 +128,11 @@ cdef class Commits:
                 self._identity.claim_writer(txn.actor)
             rows_before = len(bucket.active.loose) + bucket.active.packed_rows
             notification = (bucket, install.events if txn.records else install.keys, True) if writer.listeners else None
-            record = self._core.wal.record(data, install, notification)
+            record = self.wal.record(data, install, notification)
         except Exception as error:
             (<object>self)._count(error)
             raise
-        self._core.add_dirty(bucket, size, len(bucket.active.loose) + bucket.active.packed_rows - rows_before)
+        writer.add_dirty(bucket, size, len(bucket.active.loose) + bucket.active.packed_rows - rows_before)
         if txn.syncs:
             self._core.wal.sync_under_lock()
         return record

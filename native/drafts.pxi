@@ -207,17 +207,19 @@ cdef class Draft:
 
     cdef uint64_t floor(self, bytes register) except? 0:
         """Return the stamp that a register's write must exceed. With a deadline, it skips the one of an expiry."""
-        cdef Image row
         if self.timed_name is None or register is None:
             return self.bucket.stamp_floor
-        parse_kind_of(register, LATEST, &row)
-        return max(<uint64_t>self.bucket.stamp_floor, row.latest.stamp + 1)
+        return max(<uint64_t>self.bucket.stamp_floor, stamp_in(register) + 1)
 
     cdef bytes get(self, bytes rowkey):
         cdef PyObject* found = PyDict_GetItemWithError(self.rows, rowkey)
         if found == NULL:
             found = PyDict_GetItemWithError(self.before, rowkey)
-        return self.bucket.row(rowkey, False) if found == NULL else <object>found
+        if found != NULL:
+            return <object>found
+        if has_deadline_head(rowkey) and (indexed := indexed_deadline_row(self.bucket, rowkey)) is not None:
+            return indexed
+        return self.bucket.row(rowkey, False)
 
     cdef int put(self, bytes rowkey, bytes before, bytes image) except -1:
         PyDict_SetDefault(self.before, rowkey, before)

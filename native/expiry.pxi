@@ -23,7 +23,7 @@ cdef inline bint has_start(bytes data, bytes start) noexcept:
 @cython.no_gc
 cdef class _SoleDeadline:
     # Stands in the index for the dict {scope: deadline} of a key with one deadline, in a fifth of the memory. Only
-    # `deadlines_note` changes it. It also holds the deadline's row, so that the removal need not look that up.
+    # `deadlines_note` changes it. It also holds the deadline's row, so that a transaction need not look that up.
     cdef bytes scope, row
     cdef object deadline
 
@@ -62,6 +62,15 @@ cdef inline object deadline_in(scopes, bytes scope):
     if type(scopes) is _SoleDeadline:
         return (<_SoleDeadline>scopes).deadline if (<_SoleDeadline>scopes).scope == scope else None
     return None if scopes is None else (<dict?>scopes).get(scope)
+
+
+cdef bytes indexed_deadline_row(BucketState bucket, bytes rowkey):
+    """Return the row of a deadline if the index holds it, or else None."""
+    cdef bytes scope = rowkey[DEADLINE_HEAD_SIZE:]
+    scopes = None if bucket.damaged else bucket.expiring.get(name_of(scope))
+    if type(scopes) is _SoleDeadline and (<_SoleDeadline>scopes).scope == scope:
+        return (<_SoleDeadline>scopes).row
+    return None
 
 
 cdef object replace_deadline(dict by_name, str name, bytes scope, deadline, bytes row):
@@ -167,7 +176,7 @@ def deadlines_note(index, list keys not None, list images not None, list positio
         if deadline is not None:
             due = due_of(deadline)
             if (same_due := by_due.get(due)) is None:
-                by_due[due] = [scope]
+                by_due[due] = untracked([scope])
                 _heappush(upcoming, due)
             else:
                 same_due.append(scope)
@@ -298,8 +307,7 @@ cdef class _Removal:
             return False
         if crc32(0, row.latest.payload, row.latest.length) != deadline.checksum:
             return False
-        cdef bint is_sole = type(deadlines) is _SoleDeadline
-        cdef bytes deadline_row = (<_SoleDeadline>deadlines).row if is_sole else draft.get(deadline_key)
+        cdef bytes deadline_row = draft.get(deadline_key)
         cdef Latest deletion = row.latest
         deletion.actor, deletion.seq = draft.actor, draft.first + PyList_GET_SIZE(draft.keys)
         deletion.stamp, deletion.deleted, deletion.length = row.latest.stamp + 1, True, 0

@@ -65,6 +65,9 @@ cdef class ExpiryTxn:
     def __getattr__(self, name):
         return getattr(self.txn, name)
 
+    def now_us(self):  # `__getattr__` is reached only after an AttributeError has been made
+        return self.txn.now_us()
+
     def next_event(self):
         actor, seq = self.txn.next_event()
         self.first_seq = self.first_seq or seq
@@ -75,17 +78,43 @@ cdef class ExpiryTxn:
         return later if self.writing else after + 1
 
 
+cdef object unwrapped(txn):
+    """Return the transaction inside the wrappers that only limit or stamp its writes."""
+    if type(txn) is ExpiryTxn:
+        txn = (<ExpiryTxn>txn).txn
+    return (<BoundedTxn>txn).txn if type(txn) is BoundedTxn else txn
+
+
+cdef TxnState state_of(txn):
+    """Like `unwrapped`, but return None unless that is the store's own."""
+    txn = unwrapped(txn)
+    return <TxnState>txn if isinstance(txn, TxnState) else None
+
+
+cdef bytes last_written(txn, bytes prefix):
+    """Return the key of the row that a transaction has written last, if it starts with `prefix` and is live."""
+    cdef TxnState state = state_of(txn)
+    if state is None or not state.keys:
+        return None
+    cdef bytes rowkey = state.keys[len(state.keys) - 1]
+    return rowkey if has_start(rowkey, prefix) and is_live(state.rows.get(rowkey)) else None
+
+
 @cython.final
 cdef class ExpiryRules:
     """Reads and writes deadlines. `get` is a function that looks up an encoded row by its key."""
-    cdef object decode, microseconds, hubs_error, end_scope, before_removal
+    cdef object decode, microseconds, hubs_error, end_scope, put_restart, restart, clearing, deletion
     cdef frozenset sparing
     cdef tuple last_ttl  # a payload and its microseconds, since most writes have the same
 
-    def __init__(self, decode, microseconds, hubs_error, end_scope, before_removal, frozenset sparing not None):
+    def __init__(
+        self, decode, microseconds, hubs_error, end_scope, *, put_restart, restart, clearing, deletion,
+        frozenset sparing not None,
+    ):
         """`sparing` has the names of the verbs that must not end an expired scope. The rest is of `datatypes.expiry`."""
-        self.decode, self.microseconds, self.hubs_error = decode, microseconds, hubs_error
-        self.end_scope, self.before_removal, self.sparing = end_scope, before_removal, sparing
+        self.decode, self.microseconds, self.hubs_error, self.end_scope = decode, microseconds, hubs_error, end_scope
+        self.put_restart, self.restart, self.clearing = put_restart, restart, clearing
+        self.deletion, self.sparing = deletion, sparing
         self.last_ttl = b"", 0
 
     cpdef deadline_of(self, bytes image):
@@ -103,8 +132,9 @@ cdef class ExpiryRules:
 
     cdef object deadline_in_txn(self, txn, bytes scope):
         """Return a scope's deadline, or None. The bucket's index has it, unless the transaction has written its row."""
-        if isinstance(txn, TxnState) and DEADLINE_HEAD + scope not in (<TxnState>txn).rows:
-            return deadline_in((<BucketState?>(<TxnState>txn)._bucket).expiring.get(name_of(scope)), scope)
+        cdef TxnState state = state_of(txn)
+        if state is not None and (not state.rows or DEADLINE_HEAD + scope not in state.rows):
+            return deadline_in((<BucketState?>state._bucket).expiring.get(name_of(scope)), scope)
         return self.deadline_of(txn.get(DEADLINE_HEAD + scope))
 
     cpdef bint is_void(self, deadline, get, bytes scope) except -1:
@@ -126,7 +156,7 @@ cdef class ExpiryRules:
     cpdef put_deadline(self, txn, bytes scope, at):
         """Make a scope that holds data expire `at`, in microseconds since 1970."""
         stamp, checksum = register_in(txn.get, scope)
-        put_value(txn, DEADLINE_HEAD + scope, _msgpack((stamp, at, "\0" + txn.node, checksum)))
+        put_value(txn, DEADLINE_HEAD + scope, _msgpack((stamp, at, "\0" + unwrapped(txn).node, checksum)))
 
     cpdef persist(self, txn, bytes scope):
         """Take away a scope's deadline, if it has one, and those that other nodes are giving it meanwhile."""
@@ -138,16 +168,22 @@ cdef class ExpiryRules:
         return self.is_visible_at(txn, scope, txn.now_us())
 
     cdef bint is_visible_at(self, txn, bytes scope, now) except -1:
-        cdef bytes after = b"", rowkey
-        get = txn.get
+        cdef bytes after = b"", rowkey = last_written(txn, scope)
+        if rowkey is not None and self.expired_around(txn, rowkey, now) is None:  # which saves reading the key
+            return True
         while (rowkey := first_live(txn, scope, after)) is not None:
-            for around in scopes_around(rowkey):
-                if self.time_by(self.deadline_in_txn(txn, around), get, around) <= now:
-                    after = around + b"\xff"
-                    break
-            else:
+            if (around := self.expired_around(txn, rowkey, now)) is None:
                 return True
+            after = around + b"\xff"
         return False
+
+    cdef bytes expired_around(self, txn, bytes rowkey, now):
+        """Return the outermost scope around a row that has expired, or None."""
+        for scope in scopes_around(rowkey):
+            deadline = self.deadline_in_txn(txn, scope)
+            if deadline is not None and deadline.at <= now and not self.is_void(deadline, txn.get, scope):
+                return scope
+        return None
 
     def expire(self, txn, PlaceState place not None, bytes payload not None):
         """Set the time to live of a key or field in seconds, or clear it with None. Returns whether the scope exists.
@@ -189,11 +225,37 @@ cdef class ExpiryRules:
                 continue
             if self.is_void(deadline, get, scope):
                 remove_if_live(txn, DEADLINE_HEAD + scope)
-            elif deadline.at <= txn.now_us() or first_live(txn, scope) is None:
+            elif deadline.at <= txn.now_us() or not (is_live(get(scope + b"l")) or first_live(txn, scope)):
                 self.end_scope(txn, place, scope)
                 if deadline.at <= txn.now_us() and (will_write or (verb is not None and place.prefix != scope + b"l")):
                     # An old deadline that is still on its way must not hide the new write. A register makes it void.
                     self.put_deadline(txn, scope, NO_DEADLINE)
+
+    cpdef end_deadlines(self, txn, bytes prefix, first_removal=0):
+        """Remove the deadlines under a prefix whose data goes too. Rows that expire elsewhere must not return."""
+        cdef set restarts = set()
+        now = txn.now_us()
+        for scope in unwrapped(txn).timed_scopes(prefix):
+            if (deadline := self.deadline_in_txn(txn, scope)) is None:
+                continue
+            put_value(txn, DEADLINE_HEAD + scope, None)
+            if deadline.at <= now:  # one restart serves for all the fields of a scope
+                restarts.add(self.restart(prefix if prefix.endswith(b"\0") else scope, first_removal, now))
+            elif deadline.at != NO_DEADLINE and deadline.checksum == -1:  # an unseen register has its own deadline
+                restarts.add(self.restart(scope, deadline.at, deadline.at))
+        for restart in sorted(restarts):
+            self.put_restart(txn, restart)
+
+    cdef int before_removal(self, txn, verb, PlaceState place) except -1:
+        """Keep a renewal from bringing rows back into a place, if a scope around it may have just begun again."""
+        cdef list scopes = scopes_around(place.prefix)
+        for scope in scopes:
+            if (deadline := self.deadline_in_txn(txn, scope)) is not None and deadline.at == NO_DEADLINE:
+                self.put_restart(txn, self.clearing(scopes[len(scopes) - 1]))
+                break
+        if verb is self.deletion:
+            self.end_deadlines(txn, place.prefix)
+        return 0
 
     cpdef run(self, verb, txn, PlaceState place, argument):
         """Run an operation on a key that has deadlines. Call `settle` first."""

@@ -698,6 +698,15 @@ cdef class Writer:
             return 0
         return ROW_OVERHEAD + (0 if before is None else PyBytes_GET_SIZE(before))
 
+    cpdef add_dirty(self, BucketState bucket, Py_ssize_t logged_bytes, Py_ssize_t new_rows):
+        """Account for a WAL record, the old rows that the memtable keeps, and Python's overhead on its new rows."""
+        if bucket is None:
+            raise TypeError("a bucket is required")
+        cdef Py_ssize_t size = logged_bytes + <Py_ssize_t>(<object>bucket.active).replaced + ROW_OVERHEAD * new_rows
+        (<object>bucket.active).replaced = 0
+        bucket.active.size += size
+        self.dirty += size
+
     cdef int advance(self, BucketState bucket, object who, object number, Py_ssize_t dirty) except -1:
         bucket.clock[who] = number
         bucket.unsynced[who] = number
@@ -747,7 +756,7 @@ cdef bytes row_of(int fast_path, PlaceState place, argument, uint64_t actor):
 
 
 cdef bytes written(int fast_path, hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, argument):
-    """Return the row after the event. `floor` is the bucket's stamp floor."""
+    """Return the row after the event. `hybrid` and `floor` are as in `register_set`."""
     cdef uint64_t step
     if fast_path <= BY_STEP:
         if step := simple(argument):
@@ -765,14 +774,17 @@ cdef bytes written(int fast_path, hybrid, uint64_t floor, bytes before, uint64_t
 cdef bytes register_set(
     hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, const unsigned char* payload, Py_ssize_t size
 ):
-    """Equivalent to datatypes.lwwregister.write. A NULL payload deletes."""
+    """Return an LWW register after a write. A NULL payload deletes.
+
+    Its stamp is the time of the clock `hybrid`, but above `floor` and the old stamp. Without a clock, it is `floor`.
+    """
     cdef Image row
     cdef Latest latest
     cdef uint64_t after = floor
     before_event(before, LATEST, actor, seq, &row)
     if before is not None and row.latest.stamp > after:
         after = row.latest.stamp
-    latest.stamp = stamp_after(hybrid, after)
+    latest.stamp = floor if hybrid is None else stamp_after(hybrid, after)
     latest.actor = actor
     latest.seq = seq
     latest.expiry = 0
@@ -780,6 +792,15 @@ cdef bytes register_set(
     latest.payload = payload
     latest.length = size
     return with_latest(&row, &latest)
+
+
+cdef uint64_t stamp_in(bytes register) except? 0:
+    """Return the stamp of an LWW register's row, or 0 for None."""
+    cdef Image row
+    if register is None:
+        return 0
+    parse_kind_of(register, LATEST, &row)
+    return row.latest.stamp
 
 
 cdef uint64_t stamp_after(hybrid, uint64_t after) except? 0:

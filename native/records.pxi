@@ -235,3 +235,65 @@ cdef int write_through(HandleState handle, list operations) except -1:
     elif writer.after_write is not None:
         writer.after_write()
     return 0
+
+
+# -- saving objects. The walks of handles/conversion.py and handles/merging.py visit only the fields that these name.
+
+
+cdef inline bint is_scalar(value) noexcept:
+    """Like `type(value) in SCALARS` of handles.conversion."""
+    return type(value) is str or type(value) is int or type(value) is bool or type(value) is bytes or value is None
+
+
+def fields_not_scalar(fields):
+    """Return the names in a mapping whose values are not scalars."""
+    return [name for name, value in fields.items() if not is_scalar(value)]
+
+
+def fields_unlike(old, new):
+    """Return the names in the mapping `new`, except where `old` has that very object, or an equal scalar of its type."""
+    cdef list names = []
+    get = old.get
+    for name, value in new.items():
+        other = get(name, DECLINED)
+        if other is not value and not (type(other) is type(value) and is_scalar(value) and other == value):
+            names.append(name)
+    return names
+
+
+def fields_retain(txn, PlaceState place not None, list names not None):
+    """Remove every field of a map except those with these names, which are in UTF-8."""
+    cdef set kept = set(names)
+    cdef Py_ssize_t skip = len(place.prefix), at
+    cdef list rows
+    cdef bytes after = b"", rowkey, field
+    while after is not None:
+        rows = txn.scan(place.prefix, after, SCAN_SLICE)
+        for at in range(len(rows)):
+            rowkey = row_part(rows, at, 0)
+            field = <bytes>(PyBytes_AS_STRING(rowkey) + min(skip, len(rowkey)))  # up to its NUL
+            if field not in kept and is_live(row_part(rows, at, 1)):
+                remove_below(txn, place.prefix + field + b"\0")
+                kept.add(field)
+        after = rowkey if len(rows) >= SCAN_SLICE else None
+
+
+def has_only_registers(txn, bytes prefix not None):
+    """Return whether all live rows under a prefix are those of LWW registers."""
+    cdef Py_ssize_t at
+    cdef list rows
+    cdef bytes after = b"", image
+    while after is not None:
+        rows = txn.scan(prefix, after, SCAN_SLICE)
+        for at in range(len(rows)):
+            image = row_part(rows, at, 1)
+            if text_of(image)[0] != LATEST and is_live(image):
+                return False
+        after = row_part(rows, len(rows) - 1, 0) if len(rows) >= SCAN_SLICE else None
+    return True
+
+
+def key_fingerprint(Writer writer not None, str bucket not None, str key not None):
+    """Return a hash of a key's rows that holds within this process, or None for a large key or one that may be hidden."""
+    cdef bytes packed = read_key(writer, bucket, key)
+    return None if packed is None else hash(packed)

@@ -243,7 +243,9 @@ cdef class BucketState:
             active.add_records(records, self.objects)
         if updated:
             self.summaries.attach(updated)
-        self.active.runs.append((actor, first, events))  # they enter the event log lazily
+        run = (actor, first, events)
+        PyObject_GC_UnTrack(<void*>run)  # it is part of no cycle, and a memtable has thousands
+        self.active.runs.append(run)  # they enter the event log lazily
         self.clock[actor] = self.unsynced[actor] = first + len(events) - 1
         self.outward = None
 

@@ -21,5 +21,6 @@ VERBS = (
     UNCHANGED := Verb("unchanged", at_node, VALUE, writes=False),  # takes a version of the key
     LOCKED := Verb("locked", at_node, VALUE, writes=False),  # takes an owner, who must still hold the key's lock
     UNLOCK := Verb("unlock", at_node, VALUE, writes=False),  # the same, and it releases the lock
+    UNTOUCHED := Verb("untouched", at_node, VALUE, writes=False),  # takes an owner; nothing was written since its lock
     UNLOCKED := Verb("unlocked", at_node, VALUE, writes=False),  # takes an owner, and no other may hold the lock
 )

@@ -149,47 +149,22 @@ def _hubs_error(entity: bytes) -> Misuse:
     )
 
 
-def _before_removal(txn: Txn, verb: Verb, place: Place) -> None:
-    """Keep a renewal from bringing rows back into a place, if a scope around it may have just begun again."""
-    scopes = scopes_around(place.prefix)
-    for scope in scopes:
-        if (deadline := deadline_of(txn.get(HEAD + scope))) and deadline.at == NEVER:
-            put_restart(txn, clearing(scopes[-1]))
-            break
-    if verb is DELETE:
-        _end_deadlines(txn, place.prefix)
-
-
 def _end_scope(txn: Txn, place: Place, scope: bytes) -> None:
     """Remove an expired or empty scope that encloses a place, with its deadlines. Raises Overloaded."""
     if (first_removal := _remove_inline(txn, scope)) is None:
         txn.remove_later(scope)
         raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
-    _end_deadlines(txn, scope, first_removal)
+    RULES.end_deadlines(txn, scope, first_removal)
 
 
 RULES = ExpiryRules(
-    decode_deadline, _microseconds, _hubs_error, _end_scope, _before_removal,
-    frozenset(("expire", "require", "map.require_plain", *(verb.name for verb in REMOVALS))),
+    decode_deadline, _microseconds, _hubs_error, _end_scope, put_restart=put_restart, restart=Restart,
+    clearing=clearing, deletion=DELETE,
+    sparing=frozenset(("expire", "require", "map.require_plain", *(verb.name for verb in REMOVALS))),
 )  # fmt: skip
 deadline_of, is_void, time_of, is_visible = RULES.deadline_of, RULES.is_void, RULES.time_of, RULES.is_visible
 put_deadline, persist, expire = RULES.put_deadline, RULES.persist, RULES.expire
 settle, run = RULES.settle, RULES.run
-
-
-def _end_deadlines(txn: Txn, prefix: bytes, first_removal: int = 0) -> None:
-    """Remove the deadlines under a prefix whose data goes too. Rows that expire elsewhere must not return."""
-    now, restarts = txn.now_us(), set()
-    for scope in txn.timed_scopes(prefix):
-        if (deadline := deadline_of(txn.get(HEAD + scope))) is None:
-            continue
-        remove_if_live(txn, HEAD + scope)
-        if deadline.at <= now:  # one restart serves for all the fields of a scope
-            restarts.add(Restart(prefix if prefix.endswith(b"\0") else scope, first_removal, now))
-        elif deadline.at != NEVER and deadline.checksum == -1:  # an unseen write of a register has its own deadline
-            restarts.add(Restart(scope, deadline.at, deadline.at))
-    for restart in sorted(restarts):
-        put_restart(txn, restart)
 
 
 def put_tombstone(txn: Txn, rowkey: bytes) -> tuple[int, int]:

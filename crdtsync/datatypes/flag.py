@@ -5,24 +5,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.kernels import BY_PRESENCE, presence_add, row_dead
+from crdtsync.kernels import BY_PRESENCE, RowWrite, row_dead
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import Txn, Verb, remove_below
+from crdtsync.rows.txn import Txn, Verb, remove_if_live
 
 NAME = "flag"
 CODE = b"f"
 
-
-def enable(txn: Txn, place: Place, nothing: None) -> None:
-    """Enable the flag. Creates an event even if it is already enabled."""
-    actor, seq = txn.next_event()
-    txn.put(place.prefix, presence_add(txn.get(place.prefix), actor, seq))
+enable = RowWrite(BY_PRESENCE)  # creates an event even if the flag is already enabled
 
 
 def disable(txn: Txn, place: Place, nothing: None) -> None:
     """Disable the flag. Creates no event if it is already disabled."""
-    remove_below(txn, place.prefix)
+    remove_if_live(txn, place.prefix)
 
 
 def value(rows: Sequence[Row], skip: int) -> bool:

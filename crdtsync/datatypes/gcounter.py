@@ -10,30 +10,13 @@ from collections.abc import Sequence
 
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import CounterOverflow
-from crdtsync.kernels import BY_GROWTH, cell_add, row_cell_value
+from crdtsync.kernels import BY_GROWTH, RowWrite, row_cell_value
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import GROWTH, Txn, Verb, rows_below
+from crdtsync.rows.txn import GROWTH, Txn, Verb, slices_below
 
 NAME = "gcounter"
 CODE = b"g"
-
-
-def increment(txn: Txn, place: Place, step: int) -> None:
-    """Add `step` (1 to `amounts.STEP_MAX`) to this actor's cell. Raises CounterOverflow."""
-    actor, seq = txn.next_event()
-    rowkey = place.cell(actor)
-    try:
-        image = cell_add(txn.get(rowkey), actor, seq, step, 0)
-    except OverflowError:
-        raise overflow(place) from None
-    txn.put(rowkey, image)
-
-
-def add_and_get(txn: Txn, place: Place, step: int) -> int:
-    """Increment the counter and return its new value."""
-    increment(txn, place, step)
-    return value(list(rows_below(txn, place.prefix)), 0)
 
 
 def overflow(place: Place) -> CounterOverflow:
@@ -41,9 +24,21 @@ def overflow(place: Place) -> CounterOverflow:
     return CounterOverflow(f"The counter {place.name!r} would pass 2^63 - 1 in this node's cell.")
 
 
+increment = RowWrite(BY_GROWTH, overflow)  # adds a step to this actor's cell; a pncounter's may be negative
+
+
+def add_and_get(txn: Txn, place: Place, step: int) -> int:
+    """Add a step and return the counter's new value. Raises CounterOverflow."""
+    total = step
+    for rows in slices_below(txn, place.prefix):  # first, so that the write finds its cell already read
+        total += value(rows, 0)
+    increment(txn, place, step)
+    return total
+
+
 def value(rows: Sequence[Row], skip: int) -> int:
     """Return the sum of the cells."""
-    return sum(row_cell_value(image) for _, image in rows)
+    return sum([row_cell_value(image) for _, image in rows])
 
 
 VERBS = (

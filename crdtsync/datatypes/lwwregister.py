@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.kernels import BY_VALUE, latest_set, row_dead, row_latest
+from crdtsync.kernels import BY_VALUE, RowWrite, row_dead, row_latest
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -18,13 +18,8 @@ from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, arguments_of
 NAME = "lwwregister"
 CODE = b"l"
 
-
-def write(txn: Txn, place: Place, payload: bytes | None) -> None:
-    """Store a value with a timestamp later than that of the value it replaces. A `payload` of None deletes."""
-    image = txn.get(place.prefix)
-    stamp = txn.stamp(row_latest(image)[0] if image is not None else 0)
-    actor, seq = txn.next_event()
-    txn.put(place.prefix, latest_set(image, actor, seq, stamp, payload))
+# Stores a value with a timestamp later than that of the value it replaces. A payload of None deletes.
+write = RowWrite(BY_VALUE)
 
 
 def compare_and_set(txn: Txn, place: Place, arguments: list[bytes]) -> bool:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.kernels import BY_VALUES, row_dead, row_payloads, values_set
+from crdtsync.kernels import BY_VALUES, RowWrite, row_dead, row_payloads
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -18,11 +18,7 @@ from crdtsync.rows.txn import VALUE, Txn, Verb
 NAME = "mvregister"
 CODE = b"v"
 
-
-def write(txn: Txn, place: Place, payload: bytes | None) -> None:
-    """Replace all locally visible values with one, or with none if `payload` is None."""
-    actor, seq = txn.next_event()
-    txn.put(place.prefix, values_set(txn.get(place.prefix), actor, seq, payload))
+write = RowWrite(BY_VALUES)  # replaces all locally visible values with one, or with none if the payload is None
 
 
 def resolve(txn: Txn, place: Place, payload: bytes) -> None:

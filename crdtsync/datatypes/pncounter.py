@@ -6,34 +6,16 @@ concurrent increments survive.
 
 from __future__ import annotations
 
-from crdtsync.datatypes.gcounter import overflow, value
+from crdtsync.datatypes.gcounter import add_and_get, overflow, value
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.kernels import BY_STEP, cell_add
+from crdtsync.kernels import BY_STEP, RowWrite
 from crdtsync.rows.keys import Place
-from crdtsync.rows.txn import STEP, Txn, Verb, remove_below, rows_below
+from crdtsync.rows.txn import STEP, Txn, Verb, remove_below
 
 NAME = "pncounter"
 CODE = b"p"
 
-
-def add(txn: Txn, place: Place, step: int) -> None:
-    """Add `step` (non-zero, magnitude up to STEP_MAX) to this actor's cell. Raises CounterOverflow."""
-    actor, seq = txn.next_event()
-    rowkey = place.cell(actor)
-    try:
-        if step > 0:
-            image = cell_add(txn.get(rowkey), actor, seq, step, 0)
-        else:
-            image = cell_add(txn.get(rowkey), actor, seq, 0, -step)
-    except OverflowError:
-        raise overflow(place) from None
-    txn.put(rowkey, image)
-
-
-def add_and_get(txn: Txn, place: Place, step: int) -> int:
-    """Add `step` and return the counter's new value."""
-    add(txn, place, step)
-    return value(list(rows_below(txn, place.prefix)), 0)
+add = RowWrite(BY_STEP, overflow)  # adds a step, which is not 0, to this actor's cell
 
 
 def reset(txn: Txn, place: Place, nothing: None) -> None:
@@ -48,4 +30,4 @@ VERBS = (
 )
 TYPE = TypeInfo(NAME, CODE, VERBS, value, value)
 
-__all__ = ["ADD", "ADD_AND_GET", "CODE", "NAME", "RESET", "TYPE", "VERBS", "add", "reset", "value"]
+__all__ = ["ADD", "ADD_AND_GET", "CODE", "NAME", "RESET", "TYPE", "VERBS", "add", "add_and_get", "reset", "value"]

@@ -44,9 +44,9 @@ def order_of(rank: Any) -> tuple[int, Any]:
             f"A value of type {type(rank).__name__} has no order, so it cannot be a rank.",
             hint="Use a number, str, bytes, date, time, datetime, timedelta, or a tuple of those.",
         )
-    if isinstance(rank, tuple | list):
-        return kind, [order_of(item) for item in rank]
-    return kind + (isinstance(rank, time | datetime) and rank.tzinfo is not None), rank
+    if kind == KINDS[tuple]:
+        return kind, list(map(order_of, rank))
+    return kind + (type(rank) in (time, datetime) and rank.tzinfo is not None), rank
 
 
 def _comparable(one: tuple[int, Any], other: tuple[int, Any]) -> bool:

@@ -17,10 +17,10 @@ from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.map import NAME as MAP_NAME
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import FieldTypeError, InvalidValue, NotPlain
-from crdtsync.kernels import LATEST, row_latest, rows_live, rows_names
+from crdtsync.kernels import fields_retain, has_only_registers, row_latest
 from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place, after_object
-from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, first_live, remove_below, rows_below, slices_below
+from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, first_live, remove_below, rows_below
 
 EMPTY = values.encode({})
 
@@ -94,21 +94,16 @@ def _codes_in(txn: Txn, level: bytes) -> Iterator[bytes]:
 
 def _retain(txn: Txn, place: Place, arguments: list[bytes]) -> None:
     """Remove every field of a map except those named."""
-    names = [values.load(argument) for argument in arguments]
-    if not all(type(name) is str for name in names):
+    names = list(map(values.load, arguments))
+    if not {str}.issuperset(map(type, names)):
         raise InvalidValue("The arguments of map.retain are field names.", hint="")
-    kept, skip = {name.encode() for name in names}, len(place.prefix)
-    for field in [name[skip:] for rows in slices_below(txn, place.prefix) for name in rows_names(rows, skip)]:
-        if field not in kept:
-            remove_below(txn, place.field(field))
+    fields_retain(txn, place, list(map(str.encode, names)))
 
 
 def _require_plain(txn: Txn, place: Place, nothing: None) -> None:
     """Raise NotPlain unless a map holds only registers and maps, at every depth."""
-    for rows in slices_below(txn, place.prefix):
-        for _, image in rows_live(rows):
-            if image[0] != LATEST:
-                raise NotPlain(f"The map {place.name!r} holds more than registers and maps.")
+    if not has_only_registers(txn, place.prefix):
+        raise NotPlain(f"The map {place.name!r} holds more than registers and maps.")
 
 
 def single(objects: dict[str, Any], default: Any = None) -> Any:

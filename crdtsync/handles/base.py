@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import CrdtsyncError
-from crdtsync.kernels import HandleState, Writer
+from crdtsync.kernels import HandleState, Writer, value_pack, values_pack
 from crdtsync.rows import times, values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
@@ -87,7 +87,7 @@ class Backend(Protocol):
 
 def expiry_operations(place: Place, ttl: times.Duration | None) -> list[Operation]:
     """Return the operation that sets the TTL of a key or field; [] if `ttl` is None. Raises InvalidValue."""
-    return [] if ttl is None else [(expiry.EXPIRE, place, values.encode(times.duration_us(ttl) / 1e6))]
+    return [] if ttl is None else [(expiry.EXPIRE, place, values.pack_floats(times.duration_us(ttl) / 1e6))]
 
 
 class Handle(HandleState):
@@ -126,12 +126,18 @@ class Handle(HandleState):
         except CrdtsyncError as error:
             raise self._backend.refused(error) from error.__cause__
 
-    def _write_for(self, ttl: times.Duration | None, verb: Verb, argument: Any) -> None:
-        """Apply an operation and, if `ttl` is given, set the TTL in the same batch."""
-        self._backend.write_all([(verb, self._place, argument), *self._checked(expiry_operations, self._place, ttl)])
+    def _write_for(self, ttl: times.Duration, verb: Verb, value: Any) -> None:
+        """Apply an operation that takes a value, and set the TTL in the same batch."""
+        backend, place = self._backend, self._place
+        payload = value_pack(value, backend.value_bytes_max) or self._encode(value)
+        try:
+            deadline = expiry_operations(place, ttl)
+        except CrdtsyncError as error:
+            raise backend.refused(error) from None
+        backend.write_all([(verb, place, payload), *deadline])
 
     def _arguments(self, *arguments: Any) -> list[bytes]:
-        return [self._encode(argument) for argument in arguments]
+        return values_pack(arguments, self._backend.value_bytes_max, self._encode)
 
     def _element(self, value: Any) -> bytes:
         try:

@@ -109,14 +109,17 @@ class TypedAccessors:
         """Return the ledger `name`."""
         return self._object(Ledger, name)
 
+    @fast_handle(BoundedCounter)
     def boundedcounter(self, name: str) -> BoundedCounter:
         """Return the bounded counter `name`."""
         return self._object(BoundedCounter, name)
 
+    @fast_handle(DecimalCounter)
     def decimalcounter(self, name: str) -> DecimalCounter:
         """Return the decimal counter `name`."""
         return self._object(DecimalCounter, name)
 
+    @fast_handle(SortedSet)
     def sortedset(self, name: str) -> SortedSet:
         """Return the sorted set `name`."""
         return self._object(SortedSet, name)

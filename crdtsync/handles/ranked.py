@@ -6,7 +6,7 @@ from typing import Any, Generic
 
 from crdtsync.datatypes import ranked
 from crdtsync.handles.base import Handle, T
-from crdtsync.rows import times
+from crdtsync.rows import times, values
 from crdtsync.rows.times import Duration, Instant
 
 
@@ -22,7 +22,7 @@ class _Ranked(Handle, Generic[T]):
             self._write(form.set, self._place, encoded if len(encoded) > 1 else encoded[0])
         else:
             seconds = self._checked(times.duration_us, ttl) / 1e6
-            self._write(form.set_with_ttl, self._place, [*encoded, self._encode(seconds)])
+            self._write(form.set_with_ttl, self._place, [*encoded, values.pack_floats(seconds)])
 
     def clear(self) -> None:
         """Remove the value and its rank, so that the next write wins whatever its rank."""

@@ -26,7 +26,7 @@ class LWWRegister(Handle, Generic[T]):
         if ttl is None:
             self._set(lwwregister.SET, value)
         else:
-            self._write_for(ttl, lwwregister.SET, self._encode(value))
+            self._write_for(ttl, lwwregister.SET, value)
 
     def compare_and_set(self, expected: T | None, new: T) -> bool:
         """Write `new` if the value equals `expected`, atomically on this node, and return whether it was written.
@@ -60,7 +60,7 @@ class MVRegister(Handle, Generic[T]):
         if ttl is None:
             self._set(mvregister.SET, value)
         else:
-            self._write_for(ttl, mvregister.SET, self._encode(value))
+            self._write_for(ttl, mvregister.SET, value)
 
     def resolve(self, value: T) -> None:
         """Resolve a conflict with `value`, which need not be a current one. Writes nothing if it is the only value."""

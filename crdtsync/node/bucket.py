@@ -8,7 +8,6 @@ may not be returned; all others are returned once, in order.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, cast
 
@@ -120,19 +119,19 @@ class Bucket(TypedAccessors, BulkCalls):
                 raise self.refused(error) from None
             return
         local = self._local
-        if verb.bulk or verb.durable or local.write_refusal is not None:
-            try:
-                self._carry_out(verb, place, argument)
-            except BatchTooLarge as error:
-                remove_in_steps(self, error, (verb, place, argument))
+        is_direct = verb.fast_path and local.write_refusal is None
+        if is_direct and (record := self.writer.write(self.name, verb, place, argument)):
+            if self._sync_each:
+                self._store.wal.wait_durable(record)
+            if local.written is not None:
+                local.written()
             return
-        record = self.writer.write(self.name, verb, place, argument)
-        if not record:  # `LocalReplica.change`, inlined for speed
-            self._store.writes.transact(self.name, partial(self._runner.run_alone, verb, place, argument))
-        elif self._sync_each:
-            self._store.wal.wait_durable(record)
-        if local.written is not None:
-            local.written()
+        try:
+            self._runner.apply([(verb, place, argument)])
+        except BatchTooLarge as error:
+            remove_in_steps(self, error, (verb, place, argument))
+        if verb.durable:
+            local.wait_durable()
 
     def write_all(self, operations: list[Operation]) -> None:
         """Apply several operations atomically, or add them to the open batch."""
@@ -143,23 +142,19 @@ class Bucket(TypedAccessors, BulkCalls):
             except CrdtsyncError as error:
                 raise self.refused(error) from None
         elif operations:
-            self._local.apply_batch(self.name, operations)
+            self._runner.apply(operations)
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
         """Run an operation and return its result. See Backend.call."""
         if is_batched(self._local, verb):
             self.write(verb, place, argument)
             return None
-        result = self._carry_out(verb, place, argument)
+        result = self._runner.apply([(verb, place, argument)]).result
+        if verb.durable:
+            self._local.wait_durable()
         if verb.bulk:  # one of many steps, so yield the lock
             self._store.core.let_others_in()
         return result
-
-    def _carry_out(self, verb: Verb, place: Place, argument: Any) -> Any:
-        answer = self._local.apply_batch(self.name, [(verb, place, argument)])
-        if verb.durable:
-            self._local.wait_durable()
-        return answer.result
 
     @property
     def _bulk(self) -> Bucket:

@@ -80,10 +80,9 @@ class Escrow:
 
     # -- under the store lock
 
-    @contextmanager
-    def operation(self, name: str, verb: Verb, place: Place, argument: Any) -> Iterator[None]:
-        """Wrap an operation on a bounded counter in the bucket `name`: check it, then schedule rebalancing."""
-        if verb in bounded.VERBS and self._local.config.is_edge:
+    def operate(self, name: str, verb: Verb, place: Place, argument: Any, run: Callable[[Place, Any], Any]) -> Any:
+        """Check an operation on a bounded counter in the bucket `name`, `run` it, and schedule rebalancing."""
+        if self._local.config.is_edge and verb in bounded.VERBS:
             raise MembershipMisuse(
                 f"An edge node holds no rights, so it cannot change the bounded counter {place.name!r}.",
                 hint="Change it through a server with crdtsync.connect(), or count offline with a pncounter or ledger.",
@@ -94,8 +93,7 @@ class Escrow:
             )
         bucket = self._store.core.named.get(name)
         if bucket is None or not self._store.identity.cluster():
-            yield
-            return
+            return run(place, argument)
         agenda = self._agenda(bucket)
         if verb.durable and not self._is_current(name):
             raise RightsElsewhere(
@@ -109,8 +107,9 @@ class Escrow:
                 "does not know which rights it holds.",
                 hint="Replay or drop that file: `crdtsync rescue show`.",
             ).about(place.name, place.fields, 0, 0)
+        was_needed = place.prefix in agenda.needs
         try:
-            yield
+            result = run(place, argument)
         except RightsElsewhere as error:
             if error.amount >= agenda.needs.get(place.prefix, (0, 0))[0]:
                 agenda.needs[place.prefix] = error.amount, self._monotonic()
@@ -125,7 +124,10 @@ class Escrow:
             taken = argument if verb is bounded.DECREMENT else values.load(argument[1])
             if taken >= agenda.needs.get(place.prefix, (0, 0))[0]:
                 agenda.needs.pop(place.prefix, None)
-        self._schedule(agenda, place.prefix)
+        # A node that has always been alone has nobody to ask or to give to.
+        if was_needed or len(self._store.identity.members()) > 1 or verb not in bounded.VERBS:
+            self._schedule(agenda, place.prefix)
+        return result
 
     def note(self, bucket: Bucket, rowkey: bytes, image: bytes | None) -> None:
         """Schedule a check of a counter that is new or has a peer's request, or the timer of an own reservation."""
@@ -162,9 +164,9 @@ class Escrow:
         return (name, prefix) in self._rescued[1]
 
     def _agenda(self, bucket: Bucket) -> Agenda:
-        if bucket not in self._agendas:
-            self._agendas[bucket] = Agenda()
-        return self._agendas[bucket]
+        if (agenda := self._agendas.get(bucket)) is None:
+            agenda = self._agendas[bucket] = Agenda()
+        return agenda
 
     def _schedule(self, agenda: Agenda, prefix: bytes) -> None:
         agenda.dirty[prefix] = None
@@ -295,7 +297,8 @@ class Escrow:
     def _inherit(self, txn: Txn, place: Place) -> None:
         """Take over the rights of non-members, for a store that was renamed or restored as a new cluster."""
         accounts = Accounts.of(txn, place)
-        for name in (accounts.rights | accounts.reserved).keys() - self._store.identity.members().keys() - {txn.node}:
+        with_amounts = {name for name, amount in (*accounts.rights.items(), *accounts.reserved.items()) if amount > 0}
+        for name in with_amounts - self._store.identity.members().keys() - {txn.node}:
             bounded.reclaim(txn, place, values.encode(name))
 
     # -- joining and leaving
@@ -358,7 +361,8 @@ class Escrow:
 
 def _former_holders(accounts: Accounts, cluster: Cluster) -> list[str]:
     """Return the nodes whose rights only `reclaim` can move: they were evicted, or have dropped the bucket."""
-    return sorted((accounts.rights + accounts.reserved).keys() - cluster.holders - cluster.members)
+    former = {*accounts.rights, *accounts.reserved} - cluster.holders - cluster.members
+    return sorted(name for name in former if accounts.rights[name] + accounts.reserved[name] > 0)
 
 
 def _counters(bucket: Bucket, after: bytes) -> Iterator[bytes]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import logging
 import zlib
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, TypeVar, cast
 
 from crdtsync.config import Config
@@ -46,7 +45,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("crdtsync.node")
 T = TypeVar("T")
-LARGE_BATCH = 16  # operations
 PLACES_MAX = 4096  # object places that a node caches
 
 
@@ -205,26 +203,18 @@ class LocalReplica:
         the transaction with all its writes. Raises BatchTooLarge, and BatchMisuse if the id was used with different
         operations.
         """
-        if len(operations) >= LARGE_BATCH:
-            self.before_large_batch(bucket, operations)
-        if self.write_refusal is not None:
-            self.check_writable()
-        run = partial((self.buckets.get(bucket) or self.runner(bucket)).run_all, operations, before_commit)
-        answer: WriteOutcome
-        if request_id is None:
-            answer = self.store.writes.transact(bucket, run, wait)
-        elif request_ids.generated(request_id):
-            answer = self.store.writes.transact_once(bucket, (request_id, digest_of(operations)), run, wait)
-        else:
-            answer = self._apply_once(bucket, operations, request_id, run, wait)
-        if self.written is not None and not answer.repeated:
-            self.written()
+        runner = self.buckets.get(bucket) or self.runner(bucket)
+        answer: WriteOutcome = runner.apply(operations, request_id, wait, before_commit)
         return answer
 
-    def _apply_once(
+    def apply_once(
         self, bucket: str, operations: list[Operation], request_id: str, run: Callable[[StoreTxn], object], wait: bool
     ) -> WriteOutcome:
-        """Apply a batch whose id a caller has given. An id that this node's table lacks may have a receipt."""
+        """Commit the batch that `run` writes, unless its id is known. One that a caller gave may have a receipt."""
+        if request_ids.generated(request_id):
+            generated = request_id, digest_of(operations)
+            first: WriteOutcome = self.store.writes.transact_once(bucket, generated, run, wait)
+            return first
         request_id, store = request_ids.unpinned(request_id)
         if store not in (0, self.request_scope):
             text = f"{self.store.node} cannot tell whether this write was applied: {request_ids.ELSEWHERE}."

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from crdtsync.datatypes.conditions import OWNER_MAX
 from crdtsync.errors import Conflict, InvalidValue, KeyLocked
+from crdtsync.kernels import key_fingerprint
 from crdtsync.rows.keys import name_of
 from crdtsync.support.clock import monotonic
 
@@ -32,6 +33,7 @@ Key = tuple[str, str]  # a bucket, and a key in it
 class _Lock(NamedTuple):
     owner: str
     since: float
+    fingerprint: int | None  # of the key's rows at that time
 
 
 @dataclass(slots=True)
@@ -46,7 +48,7 @@ class Locks:
     """Thread-safe. It uses the store's lock, so the next owner reads what a batch that has released a key wrote."""
 
     def __init__(self, store: Store) -> None:
-        self._mutex = store.lock
+        self._mutex, self._writer = store.lock, store.core.writer
         self._locks: dict[Key, _Lock] = {}
         self._waiters: dict[str, _Waiter] = {}
 
@@ -54,7 +56,8 @@ class Locks:
         """Lock a key, unless the owner has done so. Raises as `admit`."""
         with self._mutex:
             self.admit(key, owner, wants_lock=True)
-            self._locks.setdefault(key, _Lock(owner, monotonic()))
+            if key not in self._locks:
+                self._locks[key] = _Lock(owner, monotonic(), key_fingerprint(self._writer, *key))
             if len(self._locks) > LOCKS_MAX:
                 del self._locks[next(iter(self._locks))]
 
@@ -80,6 +83,12 @@ class Locks:
                 "conditional write has changed the key, or the node has restarted.",
                 hint="Repeat the edit, and do slow work before or after its block.",
             )
+
+    def check_untouched(self, key: Key, owner: str) -> None:
+        """Raise KeyError unless the key is certainly as it was when the owner locked it. Needs the store's lock."""
+        then = self._locks[key].fingerprint if self._holds(key, owner) else None
+        if then is None or then != key_fingerprint(self._writer, *key):
+            raise KeyError(key[1])
 
     def admit(self, key: Key, owner: str, wants_lock: bool = False) -> None:
         """Return if it is the owner's turn. Needs the store's lock. Raises KeyLocked, and Conflict for a deadlock."""

@@ -43,6 +43,7 @@ _KEY_SHOWN = 64  # characters of a dict key in an error message
 _ELEMENT_HINT = "Elements are hashable values: use a tuple for a list, a frozenset for a set; keep dicts in a register."
 _pack = msgspec.msgpack.Encoder(order="deterministic").encode
 pack_text: Callable[[str], bytes] = _pack  # encodes a str without lone surrogates; does not check its length
+pack_floats: Callable[[float], bytes] = _pack  # encodes a float other than NaN and -0.0
 pack_ints: Callable[[int | list[int]], bytes] = _pack  # encodes one or several ints of 64 bits
 
 

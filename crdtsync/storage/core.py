@@ -24,7 +24,6 @@ from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.error_counter import ErrorCounter, log
 from crdtsync.storage.feed.deletion_log import DeletionLog
 from crdtsync.storage.idempotency_table import IdempotencyTable
-from crdtsync.storage.memtable import ROW_OVERHEAD
 from crdtsync.storage.table.kv import OrderedMap, Snapshot
 from crdtsync.storage.table.readers import OpenReaders
 from crdtsync.storage.turns import Turns
@@ -82,7 +81,7 @@ class Core:
         limits, each = config.cluster, config.durability == "each"
         self.writer = Writer(self, self.throttle_bytes, limits.batch_bytes_max, limits.value_bytes_max, each)
         self.writer.load = values.load
-        self.lock = self.writer.lock
+        self.lock, self.add_dirty = self.writer.lock, self.writer.add_dirty
         self.changed = threading.Condition(self.lock)  # notified when a sync or a checkpoint ends
         self.turns = Turns(self.writer, self.changed)
         self.wal = WriteAheadLog(
@@ -145,12 +144,6 @@ class Core:
     @dirty.setter
     def dirty(self, size: int) -> None:
         self.writer.dirty = size
-
-    def add_dirty(self, bucket: Bucket, logged_bytes: int, new_rows: int) -> None:
-        """Account for a WAL record, the old rows that the memtable keeps, and Python's overhead on its new rows."""
-        size, bucket.active.replaced = logged_bytes + bucket.active.replaced + ROW_OVERHEAD * new_rows, 0
-        bucket.active.size += size
-        self.writer.dirty += size
 
     # -- actors
 

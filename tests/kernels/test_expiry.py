@@ -163,3 +163,19 @@ def test_entries_of_the_deletion_log_have_the_stored_format():
     keys = [deletion_log.entry_key("default", 3, entry.seq) for entry in entries]
     tombstones_encode(entries, keys[0][:-8], out)
     assert list(out.pairs(0, len(out))) == list(zip(keys, map(encode_meta, keys, fields), strict=True))
+
+
+def test_a_transaction_reads_the_same_deadline_rows_as_its_bucket(crdtsync_node):
+    node, store = crdtsync_node, crdtsync_node.local.store
+    rowkeys = [expiry.HEAD + scope for scope in (b"k\0", b"k\0mf\0", b"other\0")]
+    for write in (
+        lambda: node.map("k").update({"f": 1}, ttl=100),
+        lambda: node.expire("k", 200),
+        lambda: node.map("k").lwwregister("f").set(2, ttl=50),
+        lambda: node.expire("k", None),
+        lambda: node.delete("k"),
+        lambda: node.map("k").lwwregister("f").set(3, ttl=50),
+    ):
+        write()
+        read = store.transact("default", lambda txn: [(txn.get(key), txn._bucket.get(key)) for key in rowkeys])
+        assert all(ours == stored for ours, stored in read) and any(stored for _, stored in read)

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
@@ -293,3 +294,14 @@ def test_the_rights_of_an_evicted_member_are_reported_until_they_are_reclaimed(c
     stock.reclaim(west.name)
     stock.decrement(100)
     until(lambda: not east.status()["warnings"], 30)
+
+
+def test_a_reservation_waits_for_one_sync(crdtsync_node):
+    stock, wal = crdtsync_node.boundedcounter("stock"), crdtsync_node.local.store.wal
+    stock.increment(5)
+    with (
+        mock.patch.object(wal, "sync_under_lock", wraps=wal.sync_under_lock) as first,
+        mock.patch.object(wal, "_waiters", wraps=wal._waiters) as second,
+    ):
+        stock.reserve()
+    assert first.call_count == 1 and not second.wait.called

@@ -28,13 +28,14 @@ def test_describe_returns_the_node_and_its_limits(node: crdtsync.Node, caller: C
 
 def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: Caller) -> None:
     bucket, key = node.bucket("default"), pb.Place(key="g")
+    node.flag("first").enable()  # `untouched` needs a bucket that exists
     bucket.lock("g", "me", [])
     version = bucket.view(everything_under("g"), "version")
     operations = [
         pb.Operation(place=key, verb="unchanged", argument=pb.Value(text=version)),
         *(
             pb.Operation(place=key, verb=verb, argument=pb.Value(text="me"))
-            for verb in ("locked", "unlock", "unlocked")
+            for verb in ("locked", "untouched", "unlock", "unlocked")
         ),
         operation("gcounter.increment", "g", argument=3),
         operation("pncounter.add", "p", argument=-5),

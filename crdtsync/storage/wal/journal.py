@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from crdtsync.errors import DiskFull, EnvironmentFault, JournalFailed
-from crdtsync.kernels import Signal, WalTail
+from crdtsync.kernels import JournalState, Signal, WalTail
 from crdtsync.storage.wal.disk import Disk, Segment, is_from_signal
 from crdtsync.storage.wal.framing import (
     CONTINUED,
@@ -47,7 +47,7 @@ class SyncPoint:
             segment.sync()
 
 
-class Journal:
+class Journal(JournalState):
     """The current segment, the spare that will follow it, and the full segments that are still needed."""
 
     _segment: Segment
@@ -125,17 +125,9 @@ class Journal:
         """Return whether a checkpoint may refer to `position`: its segment is on disk, or losing it loses nothing."""
         return bool(self.failed or self.tail.synced_offset or self.tail.offset == HEADER_SIZE)
 
-    def append(self, payload: bytes, wake: bool = True) -> int:
-        """Append a payload, split into several records if it is too large for one. Return the last record's number.
-
-        Without `wake`, a single record does not set `appended`. Raises DiskFull or JournalFailed. The payload is then
-        not in the WAL, and a replay after a crash will not find it.
-        """
-        if self.failed:
-            raise JournalFailed(self.failed)
+    def _append_split(self, payload: bytes) -> int:
+        """Do the work of `append` for a payload that is too large for one record."""
         room = self._room
-        if len(payload) <= room:
-            return self._append(payload, 0, wake)
         left = self._segment.size - self.tail.offset - RECORD_SIZE
         first = left if room // 2 <= left < room else room  # filling this segment may save creating another
         pieces = [payload[:first], *(payload[at : at + room] for at in range(first, len(payload), room))]
@@ -168,21 +160,6 @@ class Journal:
         if interrupt is not None:
             raise interrupt
 
-    def _append(self, payload: bytes, flags: int, wake: bool = True) -> int:
-        tail = self.tail
-        if tail.offset + RECORD_SIZE + len(payload) > self._segment.size:
-            self._activate()
-        try:
-            number = tail.append(payload, flags)
-        except BaseException as error:  # including KeyboardInterrupt
-            self._torn = True
-            if isinstance(error, OSError):
-                raise self.fail(error) from error
-            raise
-        if wake and not self._appended.up:
-            self._appended.set()
-        return number
-
     def _activate(self) -> None:
         """Turn the spare segment into the current one."""
         try:
@@ -202,7 +179,7 @@ class Journal:
             spare.write(0, encode_header(number, self.tail.next, self._store, self.tail.seed, self.synced))
         except OSError as error:
             raise self.fail(error) from error
-        full = [self._segment] if hasattr(self, "_segment") else []
+        full = [self._segment] if self._segment is not None else []
         filled = self.tail.offset - HEADER_SIZE if full else 0
         # One assignment, because a signal handler may raise between two calls.
         self._number, self._spare, self._header_synced, self._filled, self._unsynced, self._segment = (

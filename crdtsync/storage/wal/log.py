@@ -15,7 +15,7 @@ from typing import Any
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.config import Config
 from crdtsync.errors import Closed, CrdtsyncError
-from crdtsync.kernels import Signal, SyncQueue, Writer, ensure_stack_headroom
+from crdtsync.kernels import LogState, Signal, SyncQueue, Writer
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.error_counter import ErrorCounter, log
 from crdtsync.storage.util.forks import Forks, check_fork
@@ -23,13 +23,10 @@ from crdtsync.storage.util.timing import Timing
 from crdtsync.storage.wal.disk import is_from_signal
 from crdtsync.storage.wal.journal import Journal
 
-Notification = tuple[Bucket, Sequence[bytes], bool]  # the bucket, its changed row keys, and whether the write is local
 Unsynced = list[tuple[Bucket, Clock]]  # for each bucket, the version vector entries that a sync will make durable
-FRAMES = 12  # the most stack frames that applying a record needs
-RECEIVED_BYTES = 64 * 1024  # a larger record from a peer always wakes the flusher, which also creates the next segment
 
 
-class WriteAheadLog:
+class WriteAheadLog(LogState):
     """Appends records and makes them durable. Unusable until `open`, and again after `close`."""
 
     _waiters: SyncQueue
@@ -55,6 +52,7 @@ class WriteAheadLog:
         self.syncs_ended = 0  # changes when that sync succeeds while a thread waits on `changed`
         self._generation = Forks.generation
         self._journal: Journal | None = None
+        self._synced_under_lock = 0  # the last record that `sync_under_lock` has made durable
         self._synced_at_close = 0  # the last record that was durable when the log was closed
 
     def open(self, journal: Journal) -> None:
@@ -126,42 +124,6 @@ class WriteAheadLog:
         """
         journal = self.journal
         return record <= journal.synced and record < journal.last and not journal.wants_spare()
-
-    def record(
-        self, data: bytes, apply: Callable[[], object], notification: Notification | None = None, received: bool = False
-    ) -> int:
-        """Append `data`, call `apply` to put it in memory, and notify the listeners. Return the record's number.
-
-        This is atomic even if a signal handler raises in between (Ctrl-C). `apply` then runs a second time, so it must
-        be idempotent; otherwise the next write would reuse this one's dots. `received` says that the rows are a peer's,
-        which has them too. Raises DiskFull, JournalFailed.
-        """
-        journal = self.journal
-        before, wake = journal.last, True
-        if received and len(data) <= RECEIVED_BYTES:
-            self.has_received, wake = True, not self.is_polled
-        ensure_stack_headroom(FRAMES)
-        try:
-            record = journal.append(data, wake)
-            apply()
-        except BaseException:
-            try:
-                appended = journal.last != before and not journal.failed
-                if appended:
-                    apply()
-            except BaseException:  # out of memory; even reading `journal.last` allocates
-                journal.fail_out_of_memory()
-                raise
-            if appended and notification is not None:
-                self._notify(*notification)
-            raise
-        if notification is not None:
-            try:
-                self._notify(*notification)
-            except BaseException:
-                self._notify(*notification)
-                raise
-        return record
 
     def flush(self, record: int | None = None) -> None:
         """Return once all records up to `record` (default: all so far) are durable.
@@ -256,7 +218,7 @@ class WriteAheadLog:
     def wait_durable(self, record: int) -> None:
         """Return once `record` is durable. Waiting threads share one sync. Raises JournalFailed, Closed."""
         try:
-            if self.journal.tail.synced < record:
+            if self.journal.tail.synced < record and self._synced_under_lock < record:
                 if self.lock._is_owned():
                     self.sync_under_lock()
                 elif self.syncer == threading.get_ident():  # a signal handler: the queue waits for the interrupted sync
@@ -284,7 +246,9 @@ class WriteAheadLog:
         """
         with self._errors:
             try:
+                last = self.journal.last
                 self.journal.sync_point().sync()
+                self._synced_under_lock = last
             except OSError as error:
                 raise self.journal.fail(error) from error
 

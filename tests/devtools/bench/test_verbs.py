@@ -66,7 +66,7 @@ def test_every_operation_of_the_http_api_has_a_row() -> None:
     steps_of_other_calls = {
         "delete", "delete_step", "increment", "locked", "lwwregister.assign", "map.ensure", "map.retain", "require",
         "map.require_plain",
-        "unchanged", "unlock", "unlocked",
+        "unchanged", "unlock", "unlocked", "untouched",
     }  # fmt: skip
     imports = {name for name in VERBS if name.endswith(".load")}
     assert VERBS.keys() - posted - imports == steps_of_other_calls | {"boundedcounter.reclaim"}
