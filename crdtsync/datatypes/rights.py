@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.datatypes import escrow, reservations
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.kernels import VALUES
+from crdtsync.kernels import VALUES, row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import SYSTEM, Place, check_name, parse
 from crdtsync.rows.packed import Row
@@ -54,8 +54,13 @@ def request(txn: Txn, place: Place, amount: int) -> None:
 
 def register(txn: Txn, place: Place) -> None:
     """Add the counter to the index before an increment. Entries that predate a deletion are about to be removed."""
-    if escrow.OWN not in escrow.Accounts.of(txn, place).live or first_live(txn, HEAD + place.prefix) is None:
+    if escrow.OWN not in escrow.Accounts.of(txn, place).live or not _is_indexed(txn, place):
         request(txn, place, 0)
+
+
+def _is_indexed(txn: Txn, place: Place) -> bool:
+    own = txn.get(HEAD + place.prefix + txn.node.encode())  # which is much quicker to find than any node's
+    return (own is not None and not row_dead(own)) or first_live(txn, HEAD + place.prefix) is not None
 
 
 def rebalance(txn: Txn, place: Place, members: Collection[str], reachable: Collection[str]) -> escrow.Accounts:
@@ -73,7 +78,8 @@ def rebalance(txn: Txn, place: Place, members: Collection[str], reachable: Colle
     def give(receiver: str, amount: int) -> None:
         if amount > 0:
             escrow.transfer(txn, place, me, receiver, amount)
-            rights.update({me: -amount, receiver: amount})
+            rights[me] -= amount
+            rights[receiver] += amount
 
     def within_reach(requester: str) -> int:
         """Return how much `requester` can gather. A larger request must not drain nodes that could still spend."""
