@@ -20,14 +20,15 @@ from typing import Any
 import msgspec
 
 from crdtsync.errors import InvalidValue
-from crdtsync.handles.declarations import declared_code, entry_hint, field_hints
+from crdtsync.handles.declarations import declared_code, declared_codes, entry_hint, field_hints
+from crdtsync.kernels import fields_not_scalar, fields_unlike
 from crdtsync.rows import values
 from crdtsync.rows.structs import fields_of
 from crdtsync.rows.values import Path
 
 DEPTH_MAX = 128  # ends the walk through an object that contains itself; the store's own limit is lower
 UNLIMITED = 2**62  # bytes; the store's own limit applies when the value is written
-SCALARS = frozenset((type(None), bool, int, str, bytes))
+SCALARS = frozenset((type(None), bool, int, str, bytes))  # must match `is_scalar` in native/records.pxi
 SEQUENCES = (list, tuple, deque)
 SETS = (set, frozenset)
 # The classes that `str` turns into the argument of their constructor. They are named to save importing them.
@@ -63,7 +64,7 @@ def class_of(record: Any) -> Any:
 
 def shown(path: Path) -> str:
     """Format a path as "['lines'][2]"."""
-    return "".join(f"[{step!r:.64}]" for step in path)
+    return "".join([f"[{step!r:.64}]" for step in path])
 
 
 # ---- from objects
@@ -86,6 +87,8 @@ def _dump(value: Any, source: Any, hint: Any, path: Path) -> Any:
         return value
     if len(path) > DEPTH_MAX:
         raise InvalidValue(f"The value at {shown(path[:4])} nests too deep, or contains itself.", hint="Flatten it.")
+    if type(value) is dict:
+        return _dump_fields(value, source, hint, path)
     if isinstance(value, Enum):
         return _dump(value.value, None, None, path)
     if is_object(value):
@@ -100,7 +103,7 @@ def _dump(value: Any, source: Any, hint: Any, path: Path) -> Any:
         return _dump_set(value, path)
     if hasattr(value, "get_secret_value"):
         return _dump(value.get_secret_value(), None, None, path)
-    if _is_text(type(value)):
+    if _is_text(value.__class__):
         return str(value)
     return values.load(values.encode(value, DEPTH_MAX, UNLIMITED, path))
 
@@ -127,20 +130,36 @@ def _serialized_field(model: Any, name: str, path: Path) -> Any:
 
 
 def _dump_fields(value: Mapping[Any, Any], source: Any, hint: Any, path: Path) -> Fields:
-    fields = Fields()
-    declared: dict[str, bytes] = {}
-    fields.source, fields.declared = source, declared
-    hints = field_hints(source.__class__) if is_object(source) else None
-    parts, entry = _parts(source) or {}, entry_hint(hint) if hints is None else None
-    for key, item in value.items():
-        name = key if type(key) is str else _key_text(key, path)
-        if name in fields:
-            raise InvalidValue(f"Two keys of the dict at {shown(path)} are both stored as {name!r:.64}.", hint="")
-        attribute, inner = (key, entry) if hints is None else hints.get(name, (key, None))
-        fields[name] = item if type(item) in SCALARS else _dump(item, parts.get(attribute, item), inner, (*path, name))
-        if type(inner) is not type and (code := declared_code(inner)):
-            declared[name] = code
+    keys = {} if has_text_keys(value) else _keys_by_text(value, path)
+    fields = Fields(zip(keys, value.values(), strict=True) if keys else value)
+    fields.source, hints, entry = source, {}, None
+    if is_object(source):
+        hints = field_hints(source.__class__)
+        if codes := declared_codes(source.__class__):
+            fields.declared = {name: code for name, code in codes.items() if name in fields}
+    elif code := declared_code(entry := entry_hint(hint)):
+        fields.declared = dict.fromkeys(fields, code)
+    if names := fields_not_scalar(fields):
+        parts = _parts(source) or {}
+        for name in names:
+            attribute, inner = hints.get(name) or (keys.get(name, name), entry)
+            fields[name] = _dump(fields[name], parts.get(attribute, fields[name]), inner, (*path, name))
     return fields
+
+
+def has_text_keys(mapping: Mapping[Any, Any]) -> bool:
+    """Return whether every key is a plain str."""
+    return {str}.issuperset(map(type, mapping))
+
+
+def _keys_by_text(mapping: Mapping[Any, Any], path: Path) -> dict[str, Any]:
+    keys = {}
+    for key in mapping:
+        name = key if type(key) is str else _key_text(key, path)
+        if name in keys:
+            raise InvalidValue(f"Two keys of the dict at {shown(path)} are both stored as {name!r:.64}.", hint="")
+        keys[name] = key
+    return keys
 
 
 def _key_text(key: Any, path: Path) -> str:
@@ -163,11 +182,10 @@ def _dump_set(value: set[Any] | frozenset[Any], path: Path) -> Any:
         return sorted(elements, key=lambda element: values.encode(element, DEPTH_MAX, UNLIMITED, path))
 
 
+@lru_cache(256)
 def _is_text(kind: Any) -> bool:
     loaded = (getattr(sys.modules[module], name) for module, name in TEXT_CLASSES if module in sys.modules)
-    return isinstance(kind, type) and (
-        issubclass(kind, tuple(loaded)) or (kind.__module__.startswith("pydantic") and _is_pydantic_text(kind))
-    )
+    return issubclass(kind, tuple(loaded)) or (kind.__module__.startswith("pydantic") and _is_pydantic_text(kind))
 
 
 def _is_pydantic_text(kind: type) -> bool:
@@ -209,7 +227,7 @@ def _load_custom(kind: Any, value: Any) -> Any:
         return value
     if hasattr(kind, "__get_pydantic_core_schema__"):
         return _load_with_pydantic(value, kind)
-    if (type(value) is str and _is_text(kind)) or (isinstance(kind, type) and issubclass(kind, type(value))):
+    if isinstance(kind, type) and ((type(value) is str and _is_text(kind)) or issubclass(kind, type(value))):
         try:
             return kind(value)
         except (LookupError, ArithmeticError) as error:  # an unknown time zone, or a division by zero
@@ -254,8 +272,11 @@ def _reason(error: Exception) -> str:
 def copied(value: Any) -> Any:
     """Return a copy of a storable value that shares no mutable container with it."""
     if isinstance(value, dict):
-        return {name: item if type(item) in SCALARS else copied(item) for name, item in value.items()}
-    if isinstance(value, list | tuple):
+        copy = dict(value)
+        for name in fields_not_scalar(copy):
+            copy[name] = copied(copy[name])
+        return copy
+    if isinstance(value, (list, tuple)):
         return type(value)(map(copied, value))
     return set(value) if type(value) is set else value
 
@@ -298,12 +319,11 @@ def differences(written: Any, read: Any, path: Path = ()) -> Iterator[Difference
         # Equal dumps cover classes without `==`, and a time in the repeated hour, which equals none of another zone.
         if written != read and (type(written) is not type(read) or dump(written, "") != dump(read, "")):
             yield Difference(path, written, read)
-    elif one.keys() != other.keys() or _sort_of(written) is not _sort_of(read):
+    elif one.keys() != other.keys() or (type(written) is not type(read) and _sort_of(written) is not _sort_of(read)):
         yield Difference(path, written, read)
     else:
-        for step, part in one.items():
-            if type(part) not in SCALARS or part != other[step]:
-                yield from differences(part, other[step], (*path, step))
+        for step in fields_unlike(other, one):
+            yield from differences(one[step], other[step], (*path, step))
 
 
 def _sort_of(container: Any) -> type:
@@ -315,17 +335,17 @@ def _sort_of(container: Any) -> type:
 
 def _parts(value: Any) -> Mapping[Any, Any] | None:
     """Return the attributes of an object, the entries of a mapping, or the items of a sequence by their index."""
-    if type(value) in SCALARS:
+    kind: Any = type(value)
+    if kind in SCALARS:
         return None
+    if (arguments := _init_fields(kind)) is not None:
+        return {name: getattr(value, name) for name in arguments}
     if isinstance(value, Mapping):
         return value
     if isinstance(value, SEQUENCES):
         return dict(enumerate(value))
     if isinstance(value, msgspec.Struct):
         return msgspec.structs.asdict(value)
-    kind: Any = type(value)
-    if (arguments := _init_fields(kind)) is not None:
-        return {name: getattr(value, name) for name in arguments}
     if not is_object(value):
         return None
     names = (name for name, field in kind.model_fields.items() if not field.exclude)
@@ -334,5 +354,7 @@ def _parts(value: Any) -> Mapping[Any, Any] | None:
 
 @lru_cache(256)
 def _init_fields(kind: Any) -> list[str] | None:
-    """Return the fields that a dataclass's constructor takes, or None for any other class."""
-    return [field.name for field in dataclasses.fields(kind) if field.init] if dataclasses.is_dataclass(kind) else None
+    """Return the fields that a dataclass's constructor takes, or None for a container or any other class."""
+    if issubclass(kind, (Mapping, *SEQUENCES)) or not dataclasses.is_dataclass(kind):
+        return None
+    return [field.name for field in dataclasses.fields(kind) if field.init]

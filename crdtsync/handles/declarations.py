@@ -33,6 +33,12 @@ def field_hints(kind: Any) -> dict[str, tuple[str, Any]]:
 
 
 @lru_cache(256)
+def declared_codes(kind: Any) -> dict[str, bytes]:
+    """Return {stored name: type byte} for the fields that a class declares as CRDTs."""
+    return {name: code for name, (_, hint) in field_hints(kind).items() if (code := declared_code(hint))}
+
+
+@lru_cache(256)
 def aliases(kind: Any) -> dict[str, list[str]]:
     """Return the names that a pydantic model prefers to each field's own when it reads. Other classes have none."""
     given = {name: field.validation_alias for name, field in getattr(kind, "model_fields", {}).items()}
@@ -55,6 +61,8 @@ def declared_code(hint: Any) -> bytes:
 
 def entry_hint(hint: Any) -> Any:
     """Return the declared type of a mapping's values, or None if there is none."""
+    if hint is None:
+        return None
     mappings = (part for part in _unwrapped(hint) if get_origin(part) not in (Annotated, Union, UnionType))
     return next((get_args(part)[1] for part in mappings if len(get_args(part)) == 2), None)
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from crdtsync.handles.conversion import SCALARS, Fields, is_object
 from crdtsync.handles.declarations import aliases
+from crdtsync.kernels import fields_unlike
 
 ABSENT: Any = object()  # the value of a field that does not exist
 
@@ -15,8 +17,10 @@ def same(one: Any, other: Any) -> bool:
     if type(one) in SCALARS:
         return type(one) is type(other) and bool(one == other)
     if isinstance(one, dict) and isinstance(other, dict):
-        alike = one.keys() == other.keys() and not _changes_class(one, other)
-        return alike and all(same(value, other[name]) for name, value in one.items() if value is not other[name])
+        for name in fields_unlike(one, other):
+            if name not in one or not same(one[name], other[name]):
+                return False
+        return len(one) == len(other) and not _changes_class(one, other)
     if type(one) is not type(other):
         return False
     if isinstance(one, list | tuple):
@@ -52,24 +56,33 @@ def _source(value: Any) -> Any:
 
 
 def _changes_class(before: Any, after: Any) -> bool:
-    return type(_source(before)) is not type(_source(after)) and is_from_object(before) and is_from_object(after)
+    if not (isinstance(before, Fields) and isinstance(after, Fields)):
+        return False
+    return type(before.source) is not type(after.source) and is_object(before.source) and is_object(after.source)
 
 
 def _merged_fields(stored: dict[str, Any], before: dict[str, Any], after: dict[str, Any], whole: bool) -> Fields:
     result = Fields(stored)
-    declared: dict[str, bytes] = {}
-    result.source, result.declared = _source(after), declared
-    others = aliases(result.source.__class__)
-    for name in before | after:
-        at = next((alias for alias in others[name] if alias in stored), name) if name in others else name
-        if (old := before.get(name, ABSENT)) is not (new := after.get(name, ABSENT)):
-            if (value := merged(stored.get(at, ABSENT), old, new, whole=whole)) is ABSENT:
-                result.pop(at, None)
-            else:
-                result[at] = value
-        if isinstance(after, Fields) and name in after.declared:
-            declared[at] = after.declared[name]
+    result.source = _source(after)
+    renamed = {
+        name: next((alias for alias in others if alias in stored), name)
+        for name, others in aliases(result.source.__class__).items()
+    }
+    for name in (*fields_unlike(before, after), *(before.keys() - after.keys())):
+        at = renamed.get(name, name)
+        value = merged(stored.get(at, ABSENT), before.get(name, ABSENT), after.get(name, ABSENT), whole=whole)
+        if value is ABSENT:
+            result.pop(at, None)
+        else:
+            result[at] = value
+    if declared := declared_in(after):
+        result.declared = {renamed.get(name, name): code for name, code in declared.items()}
     return result
+
+
+def declared_in(fields: dict[str, Any]) -> Mapping[str, bytes]:
+    """Return the type bytes of those fields that their class declares as CRDTs."""
+    return fields.declared if isinstance(fields, Fields) else {}
 
 
 def _merged_items(stored: Any, before: Any, after: Any) -> list[Any]:

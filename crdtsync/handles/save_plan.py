@@ -9,10 +9,10 @@ from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes import map as map_type
 from crdtsync.datatypes.entries import REQUIRE
 from crdtsync.datatypes.registry import BY_NAME, RECORDS
-from crdtsync.handles.conversion import Fields
 from crdtsync.handles.field_changes import steps_to, vanishes
-from crdtsync.handles.merging import ABSENT, is_from_object, merged, same
-from crdtsync.handles.records import assignment, place_inside
+from crdtsync.handles.merging import ABSENT, declared_in, is_from_object, merged, same
+from crdtsync.handles.records import assignment, place_inside, record_operations
+from crdtsync.kernels import fields_not_scalar, fields_unlike
 from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place
 
@@ -25,13 +25,21 @@ Held = dict[str, Any]  # what a field holds now, as {type name: value}
 
 def changed_slots(backend: Backend, place: Place, old: Any, new: dict[str, Any]) -> Iterator[Place]:
     """Yield the untyped places of the fields that differ, at every depth. Raises InvalidKey."""
-    fields = _fields(old)
-    for name, value in new.items():
-        if (previous := fields.get(name, ABSENT)) is not value and not same(previous, value):
-            inner = place_inside(backend, place, name, MAP)
-            yield slot_of(inner)
-            if isinstance(value, dict):
-                yield from changed_slots(backend, inner, previous, value)
+    for name in _changed(old, new):
+        inner = place_inside(backend, place, name, MAP)
+        yield slot_of(inner)
+        if isinstance(new[name], dict):
+            yield from changed_slots(backend, inner, _field(old, name), new[name])
+
+
+def likely_objects(backend: Backend, place: Place, old: Any, new: dict[str, Any]) -> Iterator[tuple[Place, Any]]:
+    """Yield the object, and its value, that each changed field of `old` most likely is. Raises InvalidKey."""
+    for name in _changed(old, new):
+        if (previous := _field(old, name)) is not ABSENT:
+            code = declared_in(new).get(name, MAP if isinstance(previous, dict) else lwwregister.CODE)
+            yield (inner := place_inside(backend, place, name, code)), previous
+            if code == MAP and isinstance(new[name], dict):
+                yield from likely_objects(backend, inner, previous, new[name])
 
 
 def slot_of(place: Place) -> Place:
@@ -39,8 +47,15 @@ def slot_of(place: Place) -> Place:
     return Place(place.name, place.fields, b"", place.prefix[:-1], ())
 
 
-def _fields(value: Any) -> dict[str, Any]:
-    return value if isinstance(value, dict) else {}
+def _changed(old: Any, new: dict[str, Any]) -> list[str]:
+    """Return the fields of `new` that differ from those of `old`, which may be any value or ABSENT."""
+    if not isinstance(old, dict):
+        return list(new)
+    return [name for name in fields_unlike(old, new) if name not in old or not same(old[name], new[name])]
+
+
+def _field(value: Any, name: str) -> Any:
+    return value.get(name, ABSENT) if isinstance(value, dict) else ABSENT
 
 
 class SavePlan:
@@ -74,18 +89,22 @@ class SavePlan:
 
     def change_map(self, place: Place, old: Any, new: dict[str, Any]) -> dict[str, Any]:
         """Plan the change of a map, and return the value that it will have. Raises the errors of `Map.edit`."""
-        kept, removals = {}, len(self._removals) + len(self.vanished)
-        declared, fields = new.declared if isinstance(new, Fields) else {}, _fields(old)
-        for name, value in new.items():
-            previous = fields.get(name, ABSENT)
-            is_same = previous is value or (previous is not ABSENT and same(previous, value))
-            if is_same or (value := self._change(place, name, previous, value, declared)) is not ABSENT:
-                kept[name] = value
+        kept, declared, removals = dict(new), declared_in(new), len(self._removals) + len(self.vanished)
+        changed = _changed(old, new)
+        if not self._held:  # all slots are empty, so the scalars are written as `update` writes them
+            scalars = {name: new[name] for name in changed}
+            others = (*fields_not_scalar(scalars), *declared)
+            changed = [name for name in others if scalars.pop(name, ABSENT) is not ABSENT]
+            self._writes += record_operations(self._backend, place, scalars)
+        for name in changed:
+            kept[name] = self._change(place, name, _field(old, name), new[name], declared)
+            if kept[name] is ABSENT:
+                del kept[name]
         if self._replaces:
             names = list(map(values.pack_text, new))
             self._removals.append((RECORDS.retain, place, names) if names else (map_type.CLEAR, place, None))
         elif isinstance(old, dict):
-            self._removals += [(map_type.REMOVE, place, name.encode()) for name in old if name not in new]
+            self._removals += [(map_type.REMOVE, place, name.encode()) for name in sorted(old.keys() - new.keys())]
         if place.levels and (not kept or len(self._removals) + len(self.vanished) > removals):
             self._removals.append((RECORDS.ensure, place, None))  # a map that has lost its last field reads as {}
         return kept

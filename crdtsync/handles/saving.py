@@ -2,7 +2,8 @@
 
 Both turn an object into the value that the map should have, check that this reads back as the object, look up the types
 of the fields to write, and write one batch. They do no I/O: they are generators that yield each call to the bucket.
-A replacement first tries without the lookup, on the condition that the map has only plain values.
+Each first tries without the lookup: a replacement on the condition that the map has only plain values, and an edit on
+the condition that the key is as it was read, and that the changed fields have the types that their values suggest.
 
 Both wait for their turn at the key. Other writes do not, and merge with them as the writes of another node would. Only
 a removal can make a planned batch wrong, so the batch requires what it builds on, and is planned again if that is gone.
@@ -16,9 +17,10 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias
 
 from crdtsync.datatypes import conditions, lwwregister
 from crdtsync.datatypes import map as map_type
-from crdtsync.datatypes.registry import RECORDS, TYPES
+from crdtsync.datatypes.registry import BY_NAME, RECORDS, TYPES
 from crdtsync.errors import (
     BatchMisuse,
+    BatchTooLarge,
     Conflict,
     CrdtsyncError,
     DeadlineExceeded,
@@ -36,6 +38,7 @@ from crdtsync.handles.conversion import (
     differences,
     dump,
     dump_exactly,
+    has_text_keys,
     is_object,
     load,
     read_back,
@@ -43,8 +46,9 @@ from crdtsync.handles.conversion import (
 )
 from crdtsync.handles.merging import ABSENT, merged, same
 from crdtsync.handles.records import not_a_record, place_inside
-from crdtsync.handles.save_plan import Held, SavePlan, changed_slots
+from crdtsync.handles.save_plan import Held, SavePlan, changed_slots, likely_objects
 from crdtsync.handles.turns import Turn
+from crdtsync.kernels import fields_not_scalar
 from crdtsync.rows.keys import MAP, Place, top
 from crdtsync.rows.times import Duration
 
@@ -179,8 +183,13 @@ def _storable(backend: Backend, place: Place, value: Any) -> Any:
         return dump_exactly(value, _named(place))
     if not isinstance(value, Mapping):
         return value
-    inside = ((place_inside(backend, place, name, MAP), item) for name, item in value.items())
-    return {inner.fields[-1]: _storable(backend, inner, item) for inner, item in inside}
+    if has_text_keys(value):
+        fields = dict(value)
+    else:
+        fields = {place_inside(backend, place, name, MAP).fields[-1]: item for name, item in value.items()}
+    for name in fields_not_scalar(fields):
+        fields[name] = _storable(backend, place_inside(backend, place, name, MAP), fields[name])
+    return fields
 
 
 def drafting(backend: Backend, turn: Turn, place: Place, kind: type[R], ttl: Duration | None) -> Steps[Draft[R]]:
@@ -214,13 +223,15 @@ class Draft(Generic[R]):
                 yield expiry
             return None
         new = self._new_value(after)
+        if (likely := self._likely_plan(new)) is not None:
+            with suppress(KeyError, BatchTooLarge):  # its conditions count towards the size
+                return (yield from self._writing(*likely, [turn.condition(conditions.UNTOUCHED, place)], expiry))
         slots = [place, *changed_slots(backend, place, self._stored, new)]
         held = yield from _lookup(slots)
         for _ in range(ATTEMPTS):
-            plan, outcomes = self._plan(new, {slot.fields: each for slot, each in zip(slots, held, strict=True)})
-            deadlines = yield from _keeping_deadlines(plan, place, *outcomes)
+            planned = self._plan(new, {slot.fields: each for slot, each in zip(slots, held, strict=True)})
             try:
-                return (yield from writing(turn, place, plan.operations + deadlines + expiry))
+                return (yield from self._writing(*planned, [], expiry))
             except KeyError:
                 held = yield from _lookup(slots)
             except Conflict:  # the lock is lost, which does not matter if nobody has used it to change the record
@@ -229,6 +240,29 @@ class Draft(Generic[R]):
                     raise
         raise _outrun(place)
 
+    def _writing(
+        self, plan: SavePlan, outcomes: list[dict[str, Any]], first: list[Operation], last: list[Operation]
+    ) -> Steps[None]:
+        deadlines = yield from _keeping_deadlines(plan, self._place, *outcomes)
+        yield from writing(self._turn, self._place, [*first, *plan.operations, *deadlines, *last])
+
+    def _likely_plan(self, new: Any) -> tuple[SavePlan, list[dict[str, Any]]] | None:
+        """Like `_plan`, for the map as it was read. The plan requires the types that it assumes. None: look them up."""
+        turn, held, assumed = self._turn, {self._place.fields: self._stored}, []
+        if turn.users > 1 or turn.saves or turn.open_batch() is not None:  # a failed condition would fail that batch
+            return None
+        try:
+            for inner, value in likely_objects(self._backend, self._place, self._stored, new):
+                if _is_ambiguous(inner, value):
+                    return None
+                held[inner.fields] = {TYPES[inner.code].name: value}
+                assumed.append(inner)
+            plan, outcomes = self._plan(new, held)
+        except CrdtsyncError:  # which may be due to a wrong assumption
+            return None
+        plan.needed = assumed  # and the others exist if the key is untouched
+        return plan, outcomes
+
     def _plan(self, new: Any, held: dict[tuple[str, ...], Held]) -> tuple[SavePlan, list[dict[str, Any]]]:
         """Return the plan, and the values that the map may have after it."""
         place, stored, turn = self._place, self._stored, self._turn
@@ -236,7 +270,7 @@ class Draft(Generic[R]):
         if stored and not present:  # it has expired or was deleted, and a few changed fields are no record
             raise self._missing()
         outcome = new
-        if not same(present, stored):
+        if present is not stored and not same(present, stored):
             outcome = merged(present, stored, new, whole=True)
             hint = "Another writer has changed the record since it was read. Repeat the edit."
             load(copied(outcome), self._kind, f"Together with a concurrent change, {self._where}", hint)
@@ -273,6 +307,13 @@ class Draft(Generic[R]):
 
     def _missing(self) -> KeyError:
         return KeyError(" / ".join((self._place.name, *self._place.fields)))
+
+
+def _is_ambiguous(place: Place, value: Any) -> bool:
+    """Return whether a field's value may be that of several types at once, or is probably not a register's."""
+    if isinstance(value, dict):
+        return value.keys() <= BY_NAME.keys()
+    return place.code == lwwregister.CODE and isinstance(value, set)
 
 
 def _named(place: Place) -> str:

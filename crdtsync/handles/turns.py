@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import KeyLocked
@@ -33,6 +34,8 @@ class _Caller:
     turns: dict[tuple[str, str], Turn] = field(default_factory=dict)
 
 
+# The parts of an owner's name. Asking the system for random bytes each time would hand the GIL to another thread.
+_PROGRAM, _RUNS = os.urandom(8).hex(), count()
 _CALLERS: dict[tuple[Hashable, BatchWriter], _Caller] = {}  # those that have a turn; each changes only its own entry
 _QueueName = tuple[int, BatchWriter, tuple[str, str]]  # a process, a store, and a bucket with a key
 _QUEUES: dict[_QueueName, list[Turn]] = {}  # a race between threads can split one, which only lets more ask
@@ -54,7 +57,7 @@ class Turn:
     def join(caller: Hashable, writer: BatchWriter, bucket: str, key: str) -> Turn:
         """Return the caller's turn, with one more user."""
         if (known := _CALLERS.get((caller, writer))) is None:
-            known = _CALLERS[caller, writer] = _Caller(os.urandom(8).hex())
+            known = _CALLERS[caller, writer] = _Caller(f"{_PROGRAM}.{os.getpid():x}.{next(_RUNS):x}")
         if (turn := known.turns.get((bucket, key))) is None:
             turn = known.turns[bucket, key] = Turn((caller, writer), (bucket, key), known.owner)
         turn.users += 1

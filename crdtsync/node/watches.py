@@ -10,6 +10,7 @@ import secrets
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
 from crdtsync.datatypes import expiry
@@ -50,6 +51,7 @@ class Watches:
         self._store = store
         self._watches: dict[Start, dict[Watch, None]] = {}  # the oldest first
         self._versions: OrderedDict[tuple[str, str], _Version] = OrderedDict()  # by bucket and key
+        self._numbers = count(secrets.randbits(64))  # for their names, which must differ after a restart
 
     def begin(self, name: str, head: bytes, now_us: int, on_change: Callable[[], None] | None = None) -> Watch:
         """Watch the key whose rows start with `head`, as a reader sees it at `now_us`. Needs the store's lock."""
@@ -95,7 +97,7 @@ class Watches:
         name, watch, _ = self._versions.pop((bucket, key), None) or ("", Watch([], None), 0)
         if not self.is_unchanged(watch):
             self.end(watch)
-            name = secrets.token_hex(8)
+            name = f"{next(self._numbers) % 2**64:016x}"
             watch = self.begin(bucket, key.encode() + b"\0", self._store.core.hybrid.now_us())
         self._versions[bucket, key] = _Version(name, watch, monotonic() + VERSION_KEPT)
         self._forget_old_versions()

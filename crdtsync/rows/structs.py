@@ -15,16 +15,16 @@ import msgspec
 
 def fields_of(record: Any) -> Mapping[Any, Any] | None:
     """Return the fields of a mapping, dataclass, Struct or pydantic model, or None for any other value."""
-    if isinstance(record, Mapping):
-        return record
-    kind = type(record)
+    kind: Any = type(record)
+    if (names := _field_names(kind)) is not None:
+        return {name: getattr(record, name) for name in names}
+    if kind is dict or isinstance(record, Mapping):
+        return record  # type: ignore[no-any-return]
     if isinstance(record, msgspec.Struct):
         config = record.__struct_config__
         tag = {} if config.tag_field is None else {config.tag_field: config.tag}
         pairs = zip(record.__struct_encode_fields__, msgspec.structs.astuple(record), strict=True)
         return tag | {name: value for name, value in pairs if value is not msgspec.UNSET}
-    if dataclasses.is_dataclass(kind):
-        return {name: getattr(record, name) for name in _field_names(kind)}
     if hasattr(kind, "model_validate"):
         dumped = record.model_dump(round_trip=True)
         return dumped if isinstance(dumped, Mapping) else None
@@ -32,5 +32,8 @@ def fields_of(record: Any) -> Mapping[Any, Any] | None:
 
 
 @lru_cache(256)
-def _field_names(dataclass: Any) -> list[str]:
-    return [field.name for field in dataclasses.fields(dataclass)]
+def _field_names(kind: Any) -> list[str] | None:
+    """Return the fields of a dataclass, or None for a mapping or any other class."""
+    if issubclass(kind, Mapping) or not dataclasses.is_dataclass(kind):
+        return None
+    return [field.name for field in dataclasses.fields(kind)]
