@@ -32,6 +32,7 @@ DATE, NAIVE_TIME, AWARE_TIME, DURATION, SET, FROZEN_SET = 7, 8, 9, 10, 11, 12
 Ext = msgspec.msgpack.Ext
 
 _EPOCH = datetime(1970, 1, 1)
+_EPOCH_UTC = _EPOCH.replace(tzinfo=UTC)
 _EPOCH_DAY = _EPOCH.toordinal()
 _MICROSECOND = timedelta(microseconds=1)
 
@@ -82,8 +83,8 @@ def _naive(data: memoryview) -> datetime:
 
 def _aware(data: memoryview) -> datetime:
     wall, offset = struct.unpack(">qq", data)
-    zone = timezone(timedelta(microseconds=offset)) if offset else UTC
-    return (_EPOCH + timedelta(microseconds=wall)).replace(tzinfo=zone)
+    epoch = _EPOCH.replace(tzinfo=timezone(timedelta(0, 0, offset))) if offset else _EPOCH_UTC
+    return epoch + timedelta(0, 0, wall)
 
 
 def _timedelta(data: memoryview) -> timedelta:
