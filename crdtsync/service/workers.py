@@ -9,9 +9,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from crdtsync.errors import Closed
 from crdtsync.support.threads import ThreadPool
+from crdtsync.transport.loop import shared_mailbox
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -33,27 +36,27 @@ class Workers:
         self._exchange_pool = ThreadPool(threads, "crdtsync-exchange")
         # (WAL record, future that is set once it is on disk)
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
-        self._syncing: asyncio.Task[None] | None = None
+        self._is_syncing = False
 
     async def run(self, call: Callable[..., T], *arguments: Any) -> T:
         """Run on a worker thread."""
-        return await asyncio.get_running_loop().run_in_executor(self._pool, call, *arguments)
+        return await _start(self._pool, call, *arguments)
 
     async def run_admin(self, call: Callable[..., T], *arguments: Any) -> T:
         """Run on an admin thread. Admin calls can be slow."""
-        return await asyncio.get_running_loop().run_in_executor(self._admin_pool, call, *arguments)
+        return await _start(self._admin_pool, call, *arguments)
 
     async def run_waiting(self, call: Callable[..., T], *arguments: Any) -> T:
         """Run on a thread reserved for calls that wait long, as for other nodes, so that admin calls go on."""
-        return await asyncio.get_running_loop().run_in_executor(self._waiting_pool, call, *arguments)
+        return await _start(self._waiting_pool, call, *arguments)
 
     async def run_query(self, call: Callable[..., T], *arguments: Any) -> T:
         """Run on a thread reserved for SQL queries, so that slow ones hold up no other call."""
-        return await asyncio.get_running_loop().run_in_executor(self._query_pool, call, *arguments)
+        return await _start(self._query_pool, call, *arguments)
 
     async def run_exchange(self, call: Callable[[], T]) -> T:
         """Run on a thread reserved for `sync_now`, which any user may call and which waits while offline."""
-        return await asyncio.get_running_loop().run_in_executor(self._exchange_pool, call)
+        return await _start(self._exchange_pool, call)
 
     async def create(self, creating: Coroutine[Any, Any, T], undo: Callable[[T], object]) -> T:
         """Await a resource that a thread is creating. If the caller is cancelled, `undo` releases it once it exists."""
@@ -96,23 +99,26 @@ class Workers:
             return
         waiting = asyncio.get_running_loop().create_future()
         self._waiting.append((record, waiting))
-        if self._syncing is None:
-            self._syncing = asyncio.get_running_loop().create_task(self._sync())
+        if not self._is_syncing:
+            self._sync()
         await waiting
 
-    async def _sync(self) -> None:
-        """Sync repeatedly, once for all current waiters, until none are left."""
+    def _sync(self) -> None:
+        """Begin one sync for all current waiters. The next begins when it has ended."""
+        waiters, self._waiting = self._waiting, []
         try:
-            while self._waiting:
-                waiters, self._waiting = self._waiting, []
-                try:
-                    await self.run(self._store.wal.wait_durable, max(record for record, _ in waiters))
-                except Exception as error:
-                    _resolve(waiters, error)
-                else:
-                    _resolve(waiters, None)
-        finally:
-            self._syncing = None
+            syncing = _start(self._pool, self._store.wal.wait_durable, max(record for record, _ in waiters))
+        except RuntimeError as error:  # the server has stopped, or there is no thread
+            _resolve(waiters, error)
+        else:
+            self._is_syncing = True
+            syncing.add_done_callback(partial(self._synced, waiters))
+
+    def _synced(self, waiters: list[tuple[int, asyncio.Future[None]]], syncing: asyncio.Future[None]) -> None:
+        self._is_syncing = False
+        _resolve(waiters, Closed("The server has stopped.") if syncing.cancelled() else syncing.exception())
+        if self._waiting:
+            self._sync()
 
     def stop(self) -> None:
         """Cancel queued work. Running work finishes by itself."""
@@ -123,7 +129,38 @@ class Workers:
         self._exchange_pool.shutdown(wait=False, cancel_futures=True)
 
 
-def _resolve(waiters: list[tuple[int, asyncio.Future[None]]], error: Exception | None) -> None:
+class _Handover:
+    """Passes the outcome of a thread's call to a future of the shared loop, for less than `run_in_executor` costs."""
+
+    def __init__(self, future: asyncio.Future[Any]) -> None:
+        self._future, self._on_loop = future, shared_mailbox().call_soon
+
+    def set_running_or_notify_cancel(self) -> bool:
+        return not self._future.cancelled()
+
+    def set_result(self, result: Any) -> None:
+        self._on_loop(partial(self._settle, self._future.set_result, result))
+
+    def set_exception(self, error: BaseException) -> None:
+        if isinstance(error, StopIteration):  # which a future refuses, so that the call would never end
+            error = RuntimeError(repr(error))
+        self._on_loop(partial(self._settle, self._future.set_exception, error))
+
+    def cancel(self) -> None:
+        self._on_loop(partial(self._settle, self._future.cancel, None))
+
+    def _settle(self, settle: Callable[[Any], object], outcome: object) -> None:
+        if not self._future.cancelled():
+            settle(outcome)
+
+
+def _start(pool: ThreadPool, call: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+    future = asyncio.get_running_loop().create_future()
+    pool.enqueue(_Handover(future), partial(call, *arguments))
+    return future
+
+
+def _resolve(waiters: list[tuple[int, asyncio.Future[None]]], error: BaseException | None) -> None:
     for _, waiting in waiters:
         if waiting.done():
             continue

@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
-from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
+from contextlib import suppress
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from queue import Empty, SimpleQueue
+from typing import Any, ParamSpec, Protocol, TypeVar
 
 from crdtsync.support.portable.processes import after_fork_in_child, notice_fork
 
@@ -22,36 +23,54 @@ T = TypeVar("T")
 SHARED_THREADS = 32  # the upper limit of asyncio's default executor
 
 
+class Outcome(Protocol):
+    """Where a pool reports on a call: the part of `Future` that an executor uses."""
+
+    def set_running_or_notify_cancel(self) -> bool: ...
+
+    def set_result(self, result: Any, /) -> None: ...
+
+    def set_exception(self, error: BaseException, /) -> None: ...
+
+    def cancel(self) -> object: ...
+
+
 class ThreadPool(Executor):
     """An executor that starts up to `size` daemon threads on demand."""
 
     def __init__(self, size: int, name: str) -> None:
         self._size, self._name = size, name
-        self._changed = threading.Condition()
-        self._queue: deque[tuple[Future[Any], Callable[[], Any]]] = deque()
+        self._lock = threading.RLock()
+        self._queue: SimpleQueue[tuple[Outcome, Callable[[], Any]] | None] = SimpleQueue()  # None ends a thread
         self._threads: list[threading.Thread] = []
-        self._idle = 0
+        self._unfinished = 0  # calls that are queued or running
         self._closed = False
 
     def submit(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Queue a call. Raises RuntimeError after `shutdown`, or if the first thread cannot be started."""
         future: Future[T] = Future()
-        with self._changed:
+        self.enqueue(future, partial(call, *args, **kwargs))
+        return future
+
+    def enqueue(self, outcome: Outcome, call: Callable[[], Any]) -> None:
+        """Like `submit`, for a caller that has its own way to wait."""
+        with self._lock:
             if self._closed:
                 raise RuntimeError(f"The thread pool {self._name} has been shut down.")
-            if len(self._queue) >= self._idle and len(self._threads) < self._size:
+            if self._unfinished >= len(self._threads) < self._size:
                 self._add_thread()
-            self._queue.append((future, partial(call, *args, **kwargs)))
-            self._changed.notify()
-        return future
+            self._unfinished += 1
+            self._queue.put((outcome, call))
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Accept no more calls; the threads end once the queue is empty."""
-        with self._changed:
+        with self._lock, suppress(Empty):
             self._closed = True
-            while cancel_futures and self._queue:
-                self._queue.popleft()[0].cancel()
-            self._changed.notify_all()
+            while cancel_futures:
+                if (queued := self._queue.get_nowait()) is not None:
+                    queued[0].cancel()
+        for _ in self._threads:
+            self._queue.put(None)
         if wait:
             for thread in self._threads:
                 thread.join()
@@ -68,23 +87,20 @@ class ThreadPool(Executor):
 
     def _work(self) -> None:
         while self._run_next():
-            pass
+            with self._lock:
+                self._unfinished -= 1
 
     def _run_next(self) -> bool:
         """Run one call. This is a separate frame so that an idle thread keeps no reference to its last call."""
-        with self._changed:
-            self._idle += 1
-            self._changed.wait_for(lambda: self._queue or self._closed)
-            self._idle -= 1
-            if not self._queue:
-                return False
-            future, call = self._queue.popleft()
-        if future.set_running_or_notify_cancel():
+        if (queued := self._queue.get()) is None:
+            return False
+        outcome, call = queued
+        if outcome.set_running_or_notify_cancel():
             try:
-                future.set_result(call())
+                outcome.set_result(call())
             except BaseException as error:
-                future.set_exception(error)
-                del future, call  # the traceback refers to this frame: avoid a reference cycle
+                outcome.set_exception(error)
+                del queued, outcome, call  # the traceback refers to this frame: avoid a reference cycle
         return True
 
 

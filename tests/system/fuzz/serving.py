@@ -17,6 +17,7 @@ from crdtsync.service.data import Data
 from crdtsync.service.errors import Absent, details, make_error, status_of
 from crdtsync.service.interceptor import CallerGone, Interceptor
 from crdtsync.service.workers import Workers
+from crdtsync.transport.loop import shared_loop
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.service.caller import add, operation, place, value
@@ -41,6 +42,9 @@ class Context:
     def time_remaining(self) -> float:
         return CALL_TIMEOUT
 
+    def invocation_metadata(self) -> tuple[()]:
+        return ()
+
     async def read(self) -> Any:
         return next(self._requests, grpc.aio.EOF)
 
@@ -49,10 +53,10 @@ class Context:
 
 
 class ServedNode:
-    """A node, its services and an event loop to run them on."""
+    """A node and its services."""
 
     def __init__(self) -> None:
-        self.loop, self.calls = asyncio.new_event_loop(), 0
+        self.calls = 0
         self._node = crdtsync.open(None, name="fuzzed", collect_interval=60.0)
         config = ServeConfig()
         self._workers = Workers(self._node.local, 2)
@@ -71,7 +75,7 @@ class ServedNode:
         context = Context(split(data) if streams else [])
         work = self._methods[name](context) if streams else self._methods[name](data, context)
         try:
-            self.loop.run_until_complete(asyncio.wait_for(work, CALL_TIMEOUT * 5))
+            asyncio.run_coroutine_threadsafe(asyncio.wait_for(work, CALL_TIMEOUT * 5), shared_loop()).result()
         except (TimeoutError, CallerGone):
             pass
         except (CrdtsyncError, Absent) as error:
@@ -84,7 +88,6 @@ class ServedNode:
     def close(self) -> None:
         self._workers.stop()
         self._node.close()
-        self.loop.close()
 
 
 _served: list[ServedNode] = []
