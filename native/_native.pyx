@@ -58,6 +58,7 @@ Fast paths and API:
     messages    protobuf's wire format, and a client's requests
     requests    a node's reader of requests
     responses   the values in responses
+    socket_frames  the frames on a directory's socket
     tokens      the text form of tokens
 """
 
@@ -173,6 +174,7 @@ include "encoded_pages.pxi"
 include "messages.pxi"
 include "requests.pxi"
 include "responses.pxi"
+include "socket_frames.pxi"
 include "tokens.pxi"
 include "frames.pxi"
 include "pages.pxi"

@@ -9,8 +9,16 @@ cdef enum:
     WIRE_LENGTH = 2
     WIRE_FIXED32 = 5
     # A tag is a field's number times eight, plus its wire type.
+    TAG_BUCKET = 0x0A  # of ApplyRequest and ReadRequest
+    TAG_INSTANCE = 0x79
     TAG_OPERATIONS = 0x12  # of ApplyRequest
+    TAG_REQUEST_ID = 0x1A
+    TAG_SYNC = 0x20
+    TAG_AFTER = 0x2A
+    TAG_WITHOUT_TOKEN = 0x30
     TAG_QUERIES = 0x12  # of ReadRequest
+    TAG_WANTS_PACKED = 0x20
+    TAG_WANTS_TOKEN = 0x28
     TAG_PLACE = 0x0A  # of Operation and Query
     TAG_VERB = 0x12
     TAG_ARGUMENT = 0x1A
@@ -160,6 +168,14 @@ cdef inline int put_integer(Buffer* out, long long number) except -1:
     return 0
 
 
+cdef inline int put_if_true(Buffer* out, unsigned char tag, bint truth) except -1:
+    if truth:
+        reserve(out, 2)
+        put_byte(out, tag)
+        put_byte(out, 1)
+    return 0
+
+
 def field_pack(unsigned char tag, content):
     """Encode a field that has text, bytes or an encoded message."""
     cdef Buffer out
@@ -200,7 +216,7 @@ cdef int put_argument(Buffer* out, verb, argument) except -1:
     return close_field(out, start)
 
 
-def operations_pack(operations, dict type_names not None):
+def operations_pack(dict type_names not None, operations):
     """Encode (verb, place, argument) triples as the `operations` of an ApplyRequest."""
     cdef Buffer out
     cdef Py_ssize_t start
@@ -218,17 +234,35 @@ def operations_pack(operations, dict type_names not None):
         close_buffer(&out)
 
 
-def queries_pack(places, bytes what not None, dict type_names not None):
-    """Encode the `queries` of a ReadRequest. `what` is the encoded question, which is the same for all places."""
+def apply_pack(bucket, bytes operations not None, request_id, bint sync=False, bint with_token=True):
+    """Encode an ApplyRequest from encoded operations."""
+    cdef Buffer out
+    open_buffer(&out)
+    try:
+        put_content(&out, TAG_BUCKET, bucket)
+        put_content(&out, TAG_REQUEST_ID, request_id)
+        put_if_true(&out, TAG_SYNC, sync)
+        put_if_true(&out, TAG_WITHOUT_TOKEN, not with_token)
+        put_encoded(&out, operations)
+        return taken(&out)
+    finally:
+        close_buffer(&out)
+
+
+def read_pack(dict type_names not None, bucket, places, bytes what not None, bint with_token):
+    """Encode a ReadRequest that asks the same about each place. `what` is an encoded Query without its place."""
     cdef Buffer out
     cdef Py_ssize_t start
     open_buffer(&out)
     try:
+        put_content(&out, TAG_BUCKET, bucket)
         for place in places:
             start = open_field(&out, TAG_QUERIES)
             put_place(&out, place, type_names)
             put_encoded(&out, what)
             close_field(&out, start)
+        put_if_true(&out, TAG_WANTS_PACKED, True)
+        put_if_true(&out, TAG_WANTS_TOKEN, with_token)
         return taken(&out)
     finally:
         close_buffer(&out)

@@ -14,13 +14,7 @@ cdef enum:
     TAKES_ARGUMENTS = 5
     TAKES_ELEMENTS = 6
     TAKES_FIELD = 7
-    TAG_BUCKET = 0x0A  # of both requests
-    TAG_INSTANCE = 0x79
-    TAG_REQUEST_ID = 0x1A  # of ApplyRequest
-    TAG_SYNC = 0x20
-    TAG_AFTER = 0x2A
-    TAG_WITHOUT_TOKEN = 0x30
-    TAG_WANTS_PACKED = 0x20  # of ReadRequest
+    TAG_WANTS_VALUE = 0x10  # of Query
     OTHER_FIELDS_MAX = 8
     TEXT_HEAD_MAX = 5
     ARGUMENT_WEIGHT = 32  # bytes of an undecoded operation that cost as much as applying one argument
@@ -98,25 +92,21 @@ cdef class RequestReader:
     def queries(self, bytes data not None):
         """Return a ReadRequest's bucket, instance and `packed`, its other fields, and its queries.
 
-        A query for a value is its place, and any other is undecoded. Returns None for a request that is
-        malformed, or has more fields than a ReadRequest knows.
+        A query for a value is its place. Any other is its place and its encoded question, or None and all its bytes if
+        it is undecoded. Returns None for a request that is malformed, or has more fields than a ReadRequest knows.
         """
-        cdef Span span = span_over(data), content, query, where
+        cdef Span span = span_over(data), content
         cdef const unsigned char* begin
         cdef uint64_t tag, number, instance = 0
         cdef bint packed = False
         cdef list found = [], rest = []
         cdef str bucket = ""
-        where = span
         while span.at < span.end:
             begin = span.at
             if not take_wire_field(&span, &tag, &number, &content):
                 return None
             if tag == TAG_QUERIES:
-                query, place = content, None
-                if take_content(&query, TAG_PLACE, &where) and query.end - query.at == 2:
-                    place = None if memcmp(query.at, b"\x10\x01", 2) else self.place(where)  # its `value` is true
-                found.append(span_bytes(content) if place is None else place)
+                found.append(self.query(content))
             elif tag == TAG_BUCKET and is_utf8(content.at, content.end):
                 bucket = span_text(content)
             elif tag == TAG_INSTANCE:
@@ -128,6 +118,15 @@ cdef class RequestReader:
             else:
                 return None
         return bucket, instance, packed, b"".join(rest), found
+
+    cdef object query(self, Span whole):
+        cdef Span question = whole, where, rest, content
+        cdef uint64_t tag, number
+        cdef PlaceState place = self.place(where) if take_content(&question, TAG_PLACE, &where) else None
+        rest = question
+        if place is None or not take_wire_field(&rest, &tag, &number, &content) or rest.at != rest.end or tag >> 3 == 1:
+            return None, span_bytes(whole)
+        return place if tag == TAG_WANTS_VALUE and number == 1 else (place, span_bytes(question))
 
     cdef tuple operation(self, Span span):
         cdef Span where, name
@@ -147,17 +146,18 @@ cdef class RequestReader:
 
     cdef PlaceState place(self, Span span):
         cdef Span key, part = span
-        cdef list path = []
+        cdef list path = None
         if not take_content(&span, TAG_KEY, &key) or not is_utf8(key.at, key.end):
             return None
         while take_content(&span, TAG_PATH, &part):
+            path = path or []
             if len(path) == self.depth_max or not is_utf8(part.at, part.end):
                 return None
             path.append(span_text(part))
         code = self.codes.get(span_bytes(part)) if take_content(&span, TAG_TYPE, &part) else b""
         if code is None or span.at != span.end:
             return None
-        return self.places.at(span_text(key), path, code, self.depth_max)
+        return self.places.at(span_text(key), path or EMPTY, code, self.depth_max)
 
     cdef object argument(self, Span span, int takes):
         cdef Span value, text

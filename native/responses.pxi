@@ -4,8 +4,13 @@ cdef enum:
     TAG_ENTRY_VALUE = 0x12  # of an entry of Fields
     TAG_ITEM_TYPE = 0x12
     TAG_ITEM_VALUE = 0x1A
+    TAG_ITEM_OMITTED = 0x20
     TAG_RESULT_VALUE = 0x0A
+    TAG_RESULT_TRUTH = 0x10
+    TAG_RESULT_COUNT = 0x18
+    TAG_RESULT_ELEMENTS = 0x22
     TAG_RESULT_OBJECTS = 0x32
+    TAG_ELEMENTS_CURSOR = 0x12
     TAG_APPLY_RESULT = 0x22
     VALUE_KINDS = 19  # the greatest field number of Value
     NESTING_MAX = 200  # of the values in a response, which bounds the recursion
@@ -40,9 +45,11 @@ cdef class ValueWriter:
         """
         self.type_names, self.stored, self.other = type_names, stored, other
 
-    def value(self, bytes code not None, list rows not None, size_t skip):
+    cpdef bytes value(self, bytes code, list rows, size_t skip):
         """Encode the Value of one object."""
         cdef Buffer out
+        if code is None or rows is None:
+            raise TypeError("an object has a type byte and rows")
         if code == b"m":
             rows = rows_live(rows)
         open_buffer(&out)
@@ -51,6 +58,50 @@ cdef class ValueWriter:
             return taken(&out)
         finally:
             close_buffer(&out)
+
+    cpdef bytes value_within(self, bytes code, list rows, size_t skip, Py_ssize_t bytes_max):
+        """Like `value`, but return None if that exceeds `bytes_max`."""
+        cdef bytes value = None if rows_size(rows) > bytes_max else self.value(code, rows, skip)
+        return None if value is None or PyBytes_GET_SIZE(value) > bytes_max else value
+
+    def page(self, entries, Py_ssize_t room, uint64_t most, Py_ssize_t value_bytes_max):
+        """Encode the `items` of a ScanResponse until they fill `room`, or number `most`.
+
+        An entry is an encoded key, or the prefix of an object's row keys and its rows. If `value_bytes_max` is 0, the
+        values are left out. Returns the encoded items, their number, and the last entry.
+        """
+        cdef Buffer out
+        cdef Py_ssize_t start
+        cdef uint64_t count = 0
+        entry = None
+        open_buffer(&out)
+        try:
+            for entry in entries:
+                start = open_field(&out, TAG_EACH)
+                if type(entry) is bytes:
+                    put_content(&out, TAG_KEY, entry)
+                else:
+                    head, rows = entry
+                    self.put_item(&out, head, rows, value_bytes_max)
+                close_field(&out, start)
+                count += 1
+                if out.size >= room or count == most:
+                    break
+            return taken(&out), count, entry
+        finally:
+            close_buffer(&out)
+
+    cdef int put_item(self, Buffer* out, bytes head, list rows, Py_ssize_t bytes_max) except -1:
+        cdef Py_ssize_t size = len(head)
+        if size < 2:
+            raise ValueError("row key has no type")
+        cdef bytes code = head[size - 1 :]
+        put_field(out, TAG_KEY, text_of(head), size - 2)
+        put_content(out, TAG_ITEM_TYPE, self.type_names[code])
+        if bytes_max == 0:
+            return 0
+        value = self.value_within(code, rows, size, bytes_max)
+        return put_if_true(out, TAG_ITEM_OMITTED, True) if value is None else put_content(out, TAG_ITEM_VALUE, value)
 
     def result(self, PlaceState place not None, list rows not None):
         """Encode the value of a place as one of the `results` of a ReadResponse."""
@@ -79,6 +130,20 @@ cdef class ValueWriter:
         try:
             for payload in payloads:
                 self.put_each(&out, payload)
+            return taken(&out)
+        finally:
+            close_buffer(&out)
+
+    def texts(self, list names not None):
+        """Encode the Values that have these texts."""
+        cdef Buffer out
+        cdef Py_ssize_t start
+        open_buffer(&out)
+        try:
+            for name in names:
+                start = open_field(&out, TAG_EACH)
+                put_content(&out, TAG_TEXT, name)
+                close_field(&out, start)
             return taken(&out)
         finally:
             close_buffer(&out)
@@ -224,6 +289,20 @@ cdef Span content_of(Span span, uint64_t wanted) except *:
     return found
 
 
+cdef list elements_in(Span span):
+    cdef Span value, content
+    cdef uint64_t tag, number
+    cdef list found = []
+    while next_wire_field(&span, &tag, &number, &value):
+        if tag != TAG_EACH:
+            continue
+        if take_content(&value, TAG_TEXT, &content):
+            found.append(span_text(content))
+        else:
+            found.append(span_bytes(content_of(value, TAG_PACKED)))
+    return found
+
+
 @cython.final
 cdef class ValueReader:
     """Decodes the Value messages in responses. Its methods raise ValueError for malformed ones."""
@@ -267,6 +346,32 @@ cdef class ValueReader:
         if len(found) < len(places):
             raise ValueError("it has fewer results than there were queries")
         return found
+
+    def answer(self, bytes response not None, uint64_t wanted):
+        """Decode the only Result of a ReadResponse, which must have the field with this tag.
+
+        A page of elements gives a list of their canonical bytes or texts, and the cursor.
+        """
+        cdef Span span = span_over(response), result = span, content
+        cdef uint64_t tag, number
+        cdef Py_ssize_t count = 0
+        while next_wire_field(&span, &tag, &number, &content):
+            if tag == TAG_EACH:
+                result = content
+                count += 1
+        if count != 1:
+            raise ValueError(f"it has {count} results for one query")
+        while next_wire_field(&result, &tag, &number, &content):
+            if tag != wanted:
+                continue
+            if tag == TAG_RESULT_TRUTH:
+                return number != 0
+            if tag == TAG_RESULT_COUNT:
+                return number
+            if tag == TAG_RESULT_ELEMENTS:
+                return elements_in(content), span_bytes(content_of(content, TAG_ELEMENTS_CURSOR))
+            return self.read(content, self.nested_set, 0)
+        raise ValueError("its result is of another kind")
 
     def items(self, bytes response not None, make, omitted):
         """Return `make((key, type name, value))` for each item of a ScanResponse, or `omitted(key, type name)`."""

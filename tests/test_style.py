@@ -49,7 +49,7 @@ ARROWS = {
     "backup": DATATYPES | {"storage"},
     "query": ROWS | {"storage.util.atomic_file"},
     "node": DATATYPES | {"handles", "query", "storage", "replication", "security", "transport", "backup"},
-    "sharing": LEAVES,
+    "sharing": LEAVES | {"kernels"},
     "opening": LEAVES | {"node", "client"},
     "client": DATATYPES | QUERY_CALLS | {"handles", "security", "sharing", "transport.pb", "transport.loop"},
     "client.objects": DATATYPES | {"node", "transport.pb"},  # names the embedded Bucket in annotations only

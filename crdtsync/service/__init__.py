@@ -6,6 +6,7 @@
     gate         access control: the rule of each method, and who is calling
     workers      decides whether work runs on the event loop or on a thread
     data         the Data service, with `apply`, `apply_stream`, `read`, `scan`, `sql`, `watch`, `consumers`, `tokens`
+    call_stream  its stream of single calls
     sync_state   its calls for offline use
     admin        the Admin service, with `access`
     values       Value messages <-> Python values and canonical bytes; `encode` builds them from rows

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.access import ANONYMOUS, READ, RESERVED_BUCKETS, VIEW_CLUSTER, WRITE, Principal
@@ -12,10 +14,11 @@ from crdtsync.membership.placement import PARTITION
 from crdtsync.rows.keys import check_bucket
 from crdtsync.service.apply import Applier
 from crdtsync.service.apply_stream import ApplyStream
+from crdtsync.service.call_stream import CallStream
 from crdtsync.service.consumers import Consumers, FeedOperations
 from crdtsync.service.directory import endpoints
 from crdtsync.service.gate import Gate
-from crdtsync.service.interceptor import Interceptor, read, write
+from crdtsync.service.interceptor import LANE, Interceptor, read, write
 from crdtsync.service.places import Places
 from crdtsync.service.read import QueryRunner
 from crdtsync.service.scan import Scan
@@ -59,6 +62,7 @@ class Data:
             "ApplyStream": calls.bidi_stream("Data.ApplyStream", self.apply_stream),
             "Read": calls.unary("Data.Read", self.read),
             "Scan": calls.server_stream("Data.Scan", self.scan),
+            "Calls": calls.bidi_stream("Data.Calls", self.call_stream),
             "Sql": calls.unary("Data.Sql", self.sql),
             "Index": calls.unary("Data.Index", self._sql.index),
             "Watch": calls.server_stream("Data.Watch", self.watch),
@@ -74,6 +78,13 @@ class Data:
     def watching(self) -> int:
         """The number of running watches."""
         return self._watches.running
+
+    async def call_stream(self, context: Any) -> None:
+        """Answer a stream of single calls."""
+        self._calls.admit_sticky_stream()
+        handlers = {"Apply": self.apply, "Read": self.read, "Scan": self._first_page, "Sql": self.sql}
+        methods = {name: (self._calls.stats_by_method[f"Data.{name}"], each) for name, each in handlers.items()}
+        await CallStream(methods, self._calls, context).run()
 
     # -- identity
 
@@ -119,7 +130,8 @@ class Data:
 
     async def apply_stream(self, context: Any) -> None:
         """Apply a stream of batches."""
-        self._calls.admit_lane(context)
+        if any(key == LANE for key, _ in context.invocation_metadata() or ()):
+            self._calls.admit_sticky_stream()
         await ApplyStream(self.applier, self._calls, self._workers, context).run()
 
     # -- reading
@@ -150,6 +162,15 @@ class Data:
 
     async def scan(self, data: bytes, context: Any) -> None:
         """Stream keys or objects in order, page by page."""
+        async with aclosing(self._pages(data, context)) as pages:
+            async for page in pages:
+                await write(context, page)
+
+    async def _first_page(self, data: bytes, context: Any) -> bytes:
+        async with aclosing(self._pages(data, context)) as pages:
+            return await anext(pages)
+
+    async def _pages(self, data: bytes, context: Any) -> AsyncGenerator[bytes, None]:
         request = await self._workers.run_by_size(len(data), self._calls.read, pb.ScanRequest, data)
         if request.after:
             await self._tokens.wait_for(request.after, context)
@@ -161,7 +182,7 @@ class Data:
             if self._calls.stopping:
                 raise Unavailable("The server is stopping.", hint="Resume at another node from the last cursor.")
             page = await self._workers.run_short(listing.page_if_short) if is_first else None
-            await write(context, await self._workers.run(listing.page) if page is None else page)
+            yield await self._workers.run(listing.page) if page is None else page
             is_first = False
 
     def scan_at_once(self, data: bytes) -> bytes | None:

@@ -16,7 +16,7 @@ from crdtsync.service.values import from_payload, make_value
 from crdtsync.settings import bounds
 
 DEPTH_MAX = bounds.INTEGER_MAX["cluster.depth_max"] + 2  # the deepest value, nested in the entries of a dump
-TEXT, LIST, PACKED_BYTES = 0x32, 0x42, 0x7A  # field tags of Value: (number << 3) | wire type
+LIST, PACKED_BYTES = 0x42, 0x7A  # field tags of Value: (number << 3) | wire type
 
 
 class RowEncoder:
@@ -26,6 +26,7 @@ class RowEncoder:
         self._stored = _as_packed if packed else _as_own_kind
         writer = ValueWriter(TYPE_NAMES, None if packed else _as_own_kind, self._other)
         self.value, self.result, self.values = writer.value, writer.result, writer.values
+        self.value_within, self.page, self.texts = writer.value_within, writer.page, writer.texts
 
     def of(self, value: Any) -> bytes:
         """Encode a storable Python value, such as that of an extension type or a view."""

@@ -49,6 +49,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "Data.ApplyStream": BY_KEY,
     "Data.Read": BY_KEY,
     "Data.Scan": BY_KEY,
+    "Data.Calls": ANY_USER,  # and each call on the stream has the rule of its own method
     "Data.Sql": BY_KEY,
     "Data.Index": BY_KEY,
     "Data.Watch": BY_KEY,

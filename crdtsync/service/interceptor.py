@@ -40,7 +40,7 @@ Stream = Callable[[Any], Awaitable[None]]
 ServerStream = Callable[[bytes, Any], Awaitable[None]]
 HOLDERS_MAX = 8  # holders in one error, which must fit in the trailers
 USE_KEYS = frozenset(f"Data.{name}" for name in ("Apply", "ApplyStream", "Read", "Scan", "Sql", "Watch", "Consume"))
-LANE = "crdtsync-lane"  # metadata key of a client's sticky stream, for which unary calls are a fallback
+LANE = "crdtsync-lane"  # metadata key with which a client of 0.7.0 marks an ApplyStream as a sticky stream
 WORK_BYTES_MAX = 128 * 1024 * 1024  # of the requests in progress, not counting streams; one request always fits
 STALL_MAX = 60.0  # seconds that a response may wait for the client to read it
 
@@ -110,21 +110,26 @@ class Interceptor:
         stats = self.stats_by_method[name] = MethodStats(name)
 
         async def call(request: bytes, context: Any) -> bytes:
-            self._begin(stats)
-            self._bytes += len(request)
             try:
-                if self._local.start_gate.is_closed and _waits_for_start(stats, context):
-                    await self._local.start_gate.wait_async()
-                self._admit(stats, context)
-                return await handler(request, context)
+                return await self.answer(stats, handler, request, context)
             except Exception as error:
                 await self._refuse(stats, context, error)
                 raise
-            finally:
-                self._bytes -= len(request)
-                self._end(stats)
 
         return grpc.unary_unary_rpc_method_handler(call)
+
+    async def answer(self, stats: MethodStats, handler: Unary, request: bytes, context: Any) -> bytes:
+        """Admit and count a call, and return its handler's response. The caller records an error."""
+        self._begin(stats)
+        self._bytes += len(request)
+        try:
+            if self._local.start_gate.is_closed and _waits_for_start(stats, context):
+                await self._local.start_gate.wait_async()
+            self._admit(stats, context)
+            return await handler(request, context)
+        finally:
+            self._bytes -= len(request)
+            self._end(stats)
 
     def server_stream(self, name: str, handler: ServerStream) -> Any:
         """Wrap a server-streaming handler, which writes its responses to the context."""
@@ -256,10 +261,10 @@ class Interceptor:
         finally:
             self._watching -= 1
 
-    def admit_lane(self, context: Any) -> None:
+    def admit_sticky_stream(self) -> None:
         """Raise ServerBusy for a sticky stream above half of `calls_max`, so that they cannot starve other calls."""
         most = self._config.calls_max // 2
-        if self.running - self._watching > most and any(key == LANE for key, _ in context.invocation_metadata() or ()):
+        if self.running - self._watching > most:
             raise ServerBusy(f"More than {most:,} calls are running.", hint="Make single calls.")
 
     async def _refuse(self, stats: MethodStats, context: Any, error: Exception) -> None:
@@ -321,9 +326,15 @@ async def write(context: Any, response: bytes) -> None:
     """Send a response, waiting for flow control. Raises WaitTimeout after `STALL_MAX` seconds, or CallerGone."""
     try:
         async with asyncio.timeout(STALL_MAX):
-            await context.write(response)
+            await send(context, response)
     except TimeoutError:
         raise WaitTimeout(f"The caller has not read for {STALL_MAX:g} s.") from None
+
+
+async def send(context: Any, response: bytes) -> None:
+    """Like `write`, without a time limit."""
+    try:
+        await context.write(response)
     except Exception as error:  # grpc raises internal errors here, which differ between releases
         raise CallerGone from error
 

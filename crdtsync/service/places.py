@@ -12,7 +12,7 @@ from crdtsync.rows import keys
 from crdtsync.rows.keys import MAP, Place
 from crdtsync.transport.pb import data_pb2 as pb
 
-KEPT_MAX = 16_384  # cached places
+KEPT_MAX = 512  # cached places; more would cost more in misses of the processor's cache than they save
 
 
 class Places:
@@ -43,11 +43,16 @@ class Places:
         raise InvariantViolated(f"The kernels have refused a valid place in {place.name!r}.")
 
 
+def no_type() -> BadRequest:
+    """Return the error for a place that needs a type and has none."""
+    return BadRequest("place.type is not set.", hint=f"Types are {', '.join(sorted(BY_NAME))}.")
+
+
 def code_of(kind: str) -> bytes:
     """Return the type byte for a type name. Raises BadRequest or InvalidValue."""
     info = BY_NAME.get(kind)
     if info is not None:
         return info.code
     if not kind:
-        raise BadRequest("place.type is not set.", hint=f"Types are {', '.join(sorted(BY_NAME))}.")
+        raise no_type()
     raise InvalidValue(f"There is no type {kind[:64]!r}.", hint=f"Types are {', '.join(sorted(BY_NAME))}.")

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import accumulate
+from itertools import accumulate, repeat
+from operator import add
 from typing import TYPE_CHECKING
 
 from crdtsync.access import RESERVED_BUCKETS
@@ -13,8 +14,9 @@ from crdtsync.errors import BadRequest, BucketNotHeld, CrdtsyncError, InvalidTok
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.kernels import field_pack, rows_elements, rows_live, rows_size
 from crdtsync.rows.keys import ROW_KEY_MAX, Place, after_name
-from crdtsync.service.encode import PACKED, PLAIN, TEXT, RowEncoder
+from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
 from crdtsync.service.interceptor import Interceptor, read
+from crdtsync.service.places import no_type
 from crdtsync.service.values import at
 from crdtsync.service.workers import INLINE_BYTES
 from crdtsync.transport.pb import data_pb2 as pb
@@ -34,8 +36,9 @@ QUICK_SLICES = 2  # and for the slices of rows in which to find a page of entrie
 FIRST_ROWS = 16  # in which to look for a live one
 QUICK_QUERIES = 16  # queries per request that may run without a worker thread
 # Field tags of data.proto: (number << 3) | wire type.
-RESULTS, TOKEN, VALUE, ELEMENTS, EACH, CURSOR = 0x0A, 0x12, 0x0A, 0x22, 0x0A, 0x12
+RESULTS, TOKEN, VALUE, ELEMENTS, CURSOR = 0x0A, 0x12, 0x0A, 0x22, 0x12
 TRUTHS = {truth: pb.Result(truth=truth).SerializeToString() for truth in (False, True)}
+Query = Place | tuple[Place | None, bytes]  # see `RequestReader.queries`
 
 
 class TooManyRows(Exception):
@@ -69,7 +72,7 @@ class QueryRunner:
         return self._answer(request.bucket, request.packed, request, split[-1], quick)
 
     def _answer(
-        self, name: str, packed: bool, options: pb.ReadRequest | None, queries: list[Place | bytes], quick: bool
+        self, name: str, packed: bool, options: pb.ReadRequest | None, queries: list[Query], quick: bool
     ) -> bytes | None:
         """Raises BadRequest, InvalidKey, ValueTooLarge and KeyLocked."""
         if quick and len(queries) > QUICK_QUERIES:
@@ -81,8 +84,8 @@ class QueryRunner:
         left = self._config.message_bytes_max
         for query in queries:
             try:
-                if isinstance(query, bytes):
-                    result = self._result(bucket, read(pb.Query, query), encoder, quick)
+                if isinstance(query, tuple):
+                    result = self._result(bucket, query[0], read(pb.Query, query[1]), encoder, quick)
                 else:
                     result = self._value(bucket, query, encoder, quick)
             except TooManyRows:
@@ -118,30 +121,31 @@ class QueryRunner:
             )
         return encoder.result(place, rows)
 
-    def _result(self, bucket: Bucket, query: pb.Query, encoder: RowEncoder, quick: bool) -> bytes:
-        """Answer a query that the kernel has not decoded. Like `_value`, it returns a field of ReadResponse."""
-        if query.value:
-            return self._value(bucket, self._places.any(query.place), encoder, quick)
-        return field_pack(RESULTS, self._other(bucket, query, encoder, quick))
-
-    def _other(self, bucket: Bucket, query: pb.Query, encoder: RowEncoder, quick: bool) -> bytes:
-        if query.exists:
-            return TRUTHS[_exists(bucket, self._places.any(query.place), quick)]
+    def _result(self, bucket: Bucket, place: Place | None, query: pb.Query, encoder: RowEncoder, quick: bool) -> bytes:
+        """Answer any query. Like `_value`, it returns a field of ReadResponse."""
         what = query.WhichOneof("what")
         if what is None:
             raise BadRequest("The query's `what` is not set.")
         if what in ("value", "exists", "count", "fields") and not getattr(query, what):
             raise BadRequest(f"{what} is false; it is always true.")
+        if place is None:
+            place = self._places.any(query.place)
+        if what == "value":
+            return self._value(bucket, place, encoder, quick)
+        if what == "exists":
+            return field_pack(RESULTS, TRUTHS[_exists(bucket, place, quick)])
         if what != "view":
-            return self._about_entries(bucket, query, what, encoder, quick)
-        place = self._places.any(query.place)
+            return field_pack(RESULTS, self._about_entries(bucket, place, query, what, encoder, quick))
         if quick and query.view == "dump" and bucket.slice(place.prefix, b"", QUICK_ROWS)[1]:
             raise TooManyRows
-        return field_pack(VALUE, encoder.of(bucket.view(place, query.view)))
+        return field_pack(RESULTS, field_pack(VALUE, encoder.of(bucket.view(place, query.view))))
 
-    def _about_entries(self, bucket: Bucket, query: pb.Query, what: str, encoder: RowEncoder, quick: bool) -> bytes:
+    def _about_entries(
+        self, bucket: Bucket, place: Place, query: pb.Query, what: str, encoder: RowEncoder, quick: bool
+    ) -> bytes:
         """Answer a query about the elements of a set, or the fields of a map."""
-        place = self._places.of(query.place)
+        if not place.code:
+            raise no_type()
         if what == "fields" and place.code != MAP:
             raise BadRequest("fields needs a map.")
         if place.code not in SETS and (place.code != MAP or what not in ("fields", "elements")):
@@ -164,18 +168,16 @@ class QueryRunner:
         start, is_map, limit = place.prefix + page.after if page.after else b"", place.code == MAP, page.limit
         found, room, cursor = list[bytes](), self._config.page_bytes, b""
         for entries in _entries(bucket, place, start, quick):
-            sizes = list(accumulate(map(len, entries), initial=0))
             # The page ends with the entry that fills it. A name counts one more byte, since it may be empty.
-            count = bisect_left(range(len(entries)), room, key=lambda at: sizes[at] + at * is_map)
+            sizes = list(accumulate(map(add, map(len, entries), repeat(is_map)), initial=0))
+            count = min(bisect_left(sizes, room), len(entries))
             count = min(count, limit - len(found)) if limit else count
             found += entries[:count]
-            room -= sizes[count] + count * is_map
+            room -= sizes[count]
             if count < len(entries):
                 cursor = field_pack(CURSOR, after_name(found[-1]) if is_map else found[-1])
                 break
-        if is_map:
-            return b"".join([field_pack(EACH, field_pack(TEXT, name)) for name in found]) + cursor
-        return encoder.values(found) + cursor
+        return (encoder.texts if is_map else encoder.values)(found) + cursor
 
 
 def _too_large(count: int) -> ValueTooLarge:

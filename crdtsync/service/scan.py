@@ -5,19 +5,16 @@ A cursor is the version byte 1, the CRC-32 of the rest, and a row key just past 
 
 from __future__ import annotations
 
-import math
 import zlib
 from collections.abc import Iterator
 from itertools import chain
 from typing import TYPE_CHECKING
 
 from crdtsync.access.policy import EVERYTHING, Scope
-from crdtsync.datatypes.registry import TYPE_NAMES
 from crdtsync.errors import BadRequest, InvalidToken
-from crdtsync.kernels import field_pack, rows_size
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
-from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
+from crdtsync.service.encode import PACKED, PLAIN
 from crdtsync.service.places import code_of
 from crdtsync.service.read import QUICK_ROWS
 from crdtsync.transport.pb import data_pb2 as pb
@@ -27,10 +24,8 @@ if TYPE_CHECKING:
     from crdtsync.node.bucket import Bucket
 
 VERSION = b"\x01"
-ITEMS, KEY, VALUE = 0x0A, 0x0A, 0x1A  # field tags of ScanResponse and Item: (number << 3) | wire type
-TYPE_FIELDS = {code: pb.Item(type=name).SerializeToString() for code, name in TYPE_NAMES.items()}
-OMITTED = pb.Item(omitted=True).SerializeToString()
-Found = tuple[bytes, bytes, bytes]  # an item's key, its other encoded fields, and the position after it
+Entry = bytes | tuple[bytes, list[Row]]  # an encoded key, or the prefix of an object's row keys and its rows
+NO_LIMIT = 2**64 - 1
 
 
 class Scan:
@@ -41,7 +36,7 @@ class Scan:
         self.scope = scope  # may be narrowed between pages
         self._bucket, self._config = bucket, config
         self._encoder = PACKED if request.packed else PLAIN
-        self._left = request.limit or math.inf  # items still to return
+        self._left = request.limit or NO_LIMIT  # items still to return
         self._prefix = keys.check_prefix(request.prefix)
         prefixes, after = [each.encode() for each in scope.within(request.prefix)], read_cursor(request.cursor)
         code = code_of(request.type) if request.type else b""
@@ -55,10 +50,11 @@ class Scan:
         if request.keys_only and not code:
             if self._ranged:
                 raise BadRequest("keys_only needs a type to go with start, stop or reverse.")
-            listings = [_names(bucket, prefix, after) for prefix in prefixes]
+            listings: list[Iterator[Entry]] = [bucket.names(prefix, after) for prefix in prefixes]
         else:
-            listings = [self._items(bucket, prefix, code, request.keys_only) for prefix in prefixes]
+            listings = [self._objects(prefix, code) for prefix in prefixes]
         self._found = chain.from_iterable(listings)
+        self._value_bytes_max = 0 if request.keys_only else config.message_bytes_max // 2
         self.ended = False
 
     def page_if_short(self) -> bytes | None:
@@ -68,45 +64,25 @@ class Scan:
 
     def page(self) -> bytes:
         """Return the next ScanResponse, of about `page_bytes`. It has no items at the end."""
-        items, room, position = list[bytes](), self._config.page_bytes, b""
-        for key, fields, after in self._found:
-            if self.scope is not EVERYTHING and not self.scope.allows(key.decode()):
-                continue
-            position, item = after, field_pack(ITEMS, field_pack(KEY, key) + fields)
-            items.append(item)
-            room -= len(item)
-            self._left -= 1
-            if room <= 0 or not self._left:
-                self.ended = not self._left
-                break
-        else:
-            self.ended = True
-        cursor = make_cursor(position) if position else b""
-        rest = pb.ScanResponse(cursor=cursor, deadlines=self._bucket.uses_expiry, ranged=self._ranged)
-        return b"".join(items) + rest.SerializeToString()
+        found = self._found if self.scope is EVERYTHING else filter(self._is_allowed, self._found)
+        items, count, last = self._encoder.page(found, self._config.page_bytes, self._left, self._value_bytes_max)
+        self._left -= count
+        self.ended = not self._left or len(items) < self._config.page_bytes
+        cursor = make_cursor(self._position_after(last)) if count else b""
+        rest = pb.ScanResponse(cursor=cursor, deadlines=self._bucket.uses_expiry, ranged=self._ranged, last=self.ended)
+        return items + rest.SerializeToString()
 
-    def _items(self, bucket: Bucket, prefix: bytes, code: bytes, keys_only: bool) -> Iterator[Found]:
-        bytes_max = self._config.message_bytes_max // 2
-        for head, rows in bucket.objects(prefix, *self._range, self._reverse):
-            if code and head[-1:] != code:
-                continue
-            fields = TYPE_FIELDS[head[-1:]]
-            if not keys_only:
-                value = value_within(self._encoder, head[-1:], rows, len(head), bytes_max)
-                fields += OMITTED if value is None else field_pack(VALUE, value)
-            yield head[:-2], fields, head if self._reverse else keys.after_object(head)
+    def _objects(self, prefix: bytes, code: bytes) -> Iterator[Entry]:
+        found = self._bucket.objects(prefix, *self._range, self._reverse)
+        return (each for each in found if each[0].endswith(code)) if code else found
 
+    def _is_allowed(self, entry: Entry) -> bool:
+        return self.scope.allows((entry if isinstance(entry, bytes) else entry[0][:-2]).decode())
 
-def _names(bucket: Bucket, prefix: bytes, after: bytes) -> Iterator[Found]:
-    return ((name, b"", keys.after_name(name)) for name in bucket.names(prefix, after))
-
-
-def value_within(encoder: RowEncoder, code: bytes, rows: list[Row], skip: int, bytes_max: int) -> bytes | None:
-    """Encode the Value of an item or change, or return None if it exceeds `bytes_max`."""
-    if rows_size(rows) > bytes_max:
-        return None
-    value = encoder.value(code, rows, skip)
-    return value if len(value) <= bytes_max else None
+    def _position_after(self, entry: Entry) -> bytes:
+        if isinstance(entry, bytes):
+            return keys.after_name(entry)
+        return entry[0] if self._reverse else keys.after_object(entry[0])
 
 
 def make_cursor(position: bytes) -> bytes:

@@ -24,7 +24,6 @@ from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
 from crdtsync.service.gate import RECHECK_INTERVAL, Gate
 from crdtsync.service.interceptor import Interceptor, write
-from crdtsync.service.scan import value_within
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
@@ -55,7 +54,7 @@ def encode_change(message: pb.Change, change: Change, encoder: RowEncoder, confi
     message.place.path.extend(change.path)
     rows = change.value
     if isinstance(rows, Rows):
-        value = value_within(encoder, rows.code, list(rows.rows), rows.skip, config.message_bytes_max // 2)
+        value = encoder.value_within(rows.code, list(rows.rows), rows.skip, config.message_bytes_max // 2)
         if value is None:
             message.omitted = True
         else:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import queue
 import time
 
+import grpc
 import pytest
 
 import crdtsync
@@ -16,7 +18,9 @@ from crdtsync.datatypes import conditions, entries
 from crdtsync.datatypes.registry import everything_under
 from crdtsync.errors import ConfigError, Denied, InsecureAddress
 from crdtsync.service.watch import Visible, WatchSender
+from crdtsync.transport.pb import data_pb2 as pb
 from tests.access.conftest import Secured
+from tests.service.caller import TIMEOUT, add
 
 PRODUCTS = Rule("read", "", "product:")
 WAIT = 30
@@ -65,13 +69,27 @@ def test_one_forbidden_operation_rejects_the_whole_batch(secured: Secured) -> No
 def test_a_revocation_applies_to_an_open_write_stream(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.client.sync.driver.STREAM_IDLE", 600.0)
     client = secured.client("till", "writer")
-    for _ in range(20):  # consecutive writes share one ApplyStream
+    for _ in range(20):  # consecutive writes share one stream
         client.pncounter("n").increment()
-    assert secured.server.status()["methods"]["Data.ApplyStream"]["running"] == 1
+    assert secured.server.status()["methods"]["Data.Calls"]["running"] == 1
     secured.registry.revoke("till", ["writer"])
     with pytest.raises(Denied):
         client.pncounter("n").increment()
     assert secured.node.pncounter("n").value == 20
+
+
+def test_a_revocation_applies_to_an_open_apply_stream(secured: Secured) -> None:
+    metadata = [("authorization", f"Bearer {secured.token('till', 'writer')}")]
+    requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+    with grpc.insecure_channel(secured.server.address) as channel:
+        call = channel.stream_stream("/crdtsync.v1.Data/ApplyStream", None, pb.ApplyResponse.FromString)
+        responses = call(iter(requests.get, None), timeout=TIMEOUT, metadata=metadata)
+        requests.put(request := pb.ApplyRequest(operations=[add("n")]).SerializeToString())
+        assert next(responses).error.name == ""
+        secured.registry.revoke("till", ["writer"])
+        requests.put(request)
+        assert next(responses).error.name == "Denied"
+        requests.put(None)
 
 
 @pytest.mark.parametrize("page_items", [1, 1000])

@@ -66,9 +66,15 @@ def test_rpcs_without_a_fixed_action_check_their_keys(secured: Secured) -> None:
     }
     for name, request in requests.items():
         assert refusal(secured, name, token, request.SerializeToString()).code == Code.PERMISSION_DENIED, name
+    with grpc.insecure_channel(secured.server.address) as channel:
+        stream = channel.stream_stream("/crdtsync.v1.Data/Calls", pb.SingleCall.SerializeToString)
+        methods = "Apply", "Read", "Scan", "Sql"
+        calls = [pb.SingleCall(method=name, request=requests[f"Data.{name}"].SerializeToString()) for name in methods]
+        replies = stream(iter(calls), timeout=TIMEOUT, metadata=[("authorization", f"Bearer {token}")])
+        assert [pb.SingleReply.FromString(reply).error.name for reply in replies] == ["Denied"] * 4
     # test_data.py covers ApplyStream, Consumers and Position, which do not fail as a whole.
     others = {"Data.ApplyStream", "Data.Consumers", "Data.Position", "Data.Describe", "Data.WaitFor", "Data.SyncNow"}
-    assert {name for name, needs in RULES.items() if not needs} == {*requests, *others}
+    assert {name for name, needs in RULES.items() if not needs} == {*requests, *others, "Data.Calls"}
 
 
 def test_an_rpc_without_a_rule_is_denied(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:

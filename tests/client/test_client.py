@@ -335,7 +335,13 @@ class ScriptedHandler(grpc.GenericRpcHandler):  # type: ignore[misc]
             return grpc.unary_unary_rpc_method_handler(lambda request, context: good.SerializeToString())
         if details.method in (SERVICE + "Scan", SERVICE + "Watch"):
             return grpc.unary_stream_rpc_method_handler(self._stream)
+        if details.method == SERVICE + "Calls":
+            return grpc.stream_stream_rpc_method_handler(self._calls)
         return grpc.unary_unary_rpc_method_handler(self._unary)
+
+    def _calls(self, requests: Iterator[bytes], context: Any) -> Iterator[bytes]:
+        for request in requests:
+            yield pb.SingleReply(response=self._unary(request, context)).SerializeToString()
 
     def _unary(self, request: bytes, context: Any) -> bytes:
         if self.trailer is not None:

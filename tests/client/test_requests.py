@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from crdtsync.client.core import encode
+from crdtsync.client.core import encode, questions
 from crdtsync.datatypes.registry import BY_NAME, TYPE_NAMES, VERBS, everything_under
+from crdtsync.errors import BadFrame
 from crdtsync.rows import keys, txn, values
 from crdtsync.rows.keys import Place
 from crdtsync.transport.pb import data_pb2 as pb
@@ -82,3 +83,13 @@ def test_client_does_not_import_storage_or_replication() -> None:
     )
     done = subprocess.run([sys.executable, "-W", "error", "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
+
+
+@pytest.mark.parametrize("response", [
+    b"", b"\xff", b"\x0a\x05", pb.ReadResponse(results=[pb.Result(truth=True)] * 2).SerializeToString(),
+    pb.ReadResponse(results=[pb.Result(objects=pb.Objects())]).SerializeToString(),
+])  # fmt: skip
+def test_a_response_that_does_not_answer_the_question_is_refused(response: bytes) -> None:
+    for question in (questions.EXISTS, questions.COUNT, questions.view("ttl"), questions.entries(b"")):
+        with pytest.raises(BadFrame):
+            question.answer_in(response, everything_under("k"))

@@ -1,43 +1,37 @@
-"""Sticky streams: consecutive single writes reuse one gRPC stream, with the same semantics as unary calls."""
+"""Sticky streams: consecutive calls reuse one gRPC stream, with the same semantics as calls by themselves."""
 
 from __future__ import annotations
 
 import os
-import queue
+import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from typing import Any
 
 import pytest
 
 import crdtsync
-from crdtsync.client.core.effects import UnaryCall
-from crdtsync.client.core.failures import CallFailed
-from crdtsync.client.core.nodes import Node
 from crdtsync.client.sync import sticky_stream
-from crdtsync.client.sync.bidi_stream import BidiStream
-from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES, StickyStream
-from crdtsync.config import ConnectConfig
+from crdtsync.client.sync.direct_stream import EXCHANGE, DirectStream
+from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES
 from crdtsync.devtools.demo.proxy import FROM_TARGET
-from crdtsync.errors import CrdtsyncError, FieldTypeError, OutcomeUnknown, StartingOver
-from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.errors import CrdtsyncError, DeadlineExceeded, Denied, FieldTypeError, OutcomeUnknown
+from crdtsync.service.data import Data
 from tests.client.conftest import Served
 from tests.platforms.marks import needs
 from tests.system.integration.waiting import until
 
-NODE = Node("127.0.0.1:1", ConnectConfig())
+
+def calls(server: crdtsync.Server) -> dict[str, int]:
+    """Return the number of calls to each method but Describe."""
+    methods = server.status()["methods"].items()
+    return {name.removeprefix("Data."): tally["calls"] for name, tally in methods if name != "Data.Describe"}
 
 
-def write_calls(served: Served) -> dict[str, int]:
-    """Return the number of calls to each write method."""
-    status = served.server.status()
-    return {name: tally["calls"] for name, tally in status["methods"].items() if "Apply" in name}
-
-
-# -- against a real node
+def open_stream(client: crdtsync.Client) -> None:
+    for _ in range(IN_A_ROW + 1):
+        client.get("nothing")
 
 
 @pytest.mark.long
@@ -49,11 +43,11 @@ def test_consecutive_writes_share_a_stream_that_closes_when_idle(
         for number in range(1, 101):
             client.pncounter("k").increment()
             assert served.node.pncounter("k").value == number
-        assert write_calls(served) == {"Data.Apply": IN_A_ROW, "Data.ApplyStream": 1}
+        assert calls(served.server) == {"Apply": 100, "Calls": 1}
         until(lambda: served.server.status()["running"] == 0, what="the end of the stream")
         for _ in range(2 * IN_A_ROW):
             client.pncounter("k").increment()
-        assert write_calls(served) == {"Data.Apply": 2 * IN_A_ROW, "Data.ApplyStream": 2}
+        assert calls(served.server)["Calls"] == 2
         assert client.status()["counters"] == {"connects": 1}
 
 
@@ -63,7 +57,7 @@ def test_occasional_writes_open_no_stream(served: Served, monkeypatch: pytest.Mo
         for _ in range(3 * IN_A_ROW):
             client.flag("f").enable()
             threading.Event().wait(0.005)
-        assert write_calls(served) == {"Data.Apply": 3 * IN_A_ROW}
+        assert calls(served.server) == {"Apply": 3 * IN_A_ROW}
 
 
 def test_rejected_write_raises_the_usual_error_and_keeps_the_stream(served: Served) -> None:
@@ -75,18 +69,132 @@ def test_rejected_write_raises_the_usual_error_and_keeps_the_stream(served: Serv
         client.map("m").gcounter("f").increment()
         with pytest.raises(FieldTypeError):
             client.map("m").flag("f").enable()
-        assert write_calls(served) == {"Data.Apply": IN_A_ROW, "Data.ApplyStream": 1}
+        assert calls(served.server)["Calls"] == 1
+        assert served.server.status()["methods"]["Data.Apply"]["errors"] == IN_A_ROW + 5
         assert client.status()["counters"]["key_error"] == IN_A_ROW + 4
 
 
-def test_large_write_uses_a_unary_call(served: Served) -> None:
+@pytest.mark.parametrize("size", [REQUEST_BYTES - 100, REQUEST_BYTES + 1])
+def test_a_large_write_fits_the_least_limit_on_messages(stack: ExitStack, size: int) -> None:
+    node = stack.enter_context(crdtsync.open(None))
+    server = stack.enter_context(crdtsync.serve(node, message_bytes_max=65_536, page_bytes=4096))
+    with crdtsync.connect(server.address) as client:
+        open_stream(client)
+        client.lwwregister("r").set(b"x" * size)
+        assert client.get("r") == b"x" * size
+
+
+def test_reads_listings_and_queries_share_the_stream(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = stack.enter_context(crdtsync.open(None))
+    server = stack.enter_context(crdtsync.serve(node, page_bytes=4096))
+    keys = [f"user:{number:04}" for number in range(600)]
+    node.update_many({key: {"n": 1} for key in keys})
+    with crdtsync.connect(server.address) as client:
+        open_stream(client)
+        monkeypatch.setattr(client._conn, "_call", pytest.fail)
+        assert (list(client.keys("user:0001")), calls(server)["Scan"]) == (["user:0001"], 1)
+        assert list(client.keys("none")) == []
+        assert list(client.keys()) == keys
+        assert list(client.items(reverse=True)) == list(node.items(reverse=True))
+        assert client.sql("select count(*) as n from user") == [{"n": 600}]
+        assert client.get_many(keys[:2]) == [{"n": 1}] * 2
+
+
+def test_a_node_without_the_stream_gets_calls_by_themselves(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    handlers = Data.handlers
+    monkeypatch.setattr(Data, "handlers", lambda data: {k: v for k, v in handlers(data).items() if k != "Calls"})
+    node = stack.enter_context(crdtsync.open(None))
+    with crdtsync.serve(node) as server, crdtsync.connect(server.address) as client:
+        for _ in range(3 * IN_A_ROW):
+            client.gcounter("k").increment()
+        assert (node.get("k"), client.status()["counters"]) == (3 * IN_A_ROW, {"connects": 1})
+        assert node.status()["counters"]["unknown_methods"] == 1
+
+
+def test_each_call_on_the_stream_is_authenticated_and_checked(stack: ExitStack) -> None:
+    node = stack.enter_context(crdtsync.open(None))
+    server = stack.enter_context(crdtsync.serve(node))
+    registry = server._gate.guard.registry
+    registry.grant("ann", ["reader"])
+    token, created = registry.create_token("ann", 3600)
+    with crdtsync.connect(server.address, token=token) as ann, crdtsync.connect(server.address) as nobody:
+        open_stream(nobody)
+        registry.set_enabled(True)
+        with pytest.raises(Denied):
+            nobody.get("k")
+        open_stream(ann)
+        with pytest.raises(Denied):
+            ann.gcounter("k").increment()
+        assert ann.get("k") is None
+        registry.revoke_token(created.id)
+        with pytest.raises(Denied):
+            ann.get("k")
+
+
+def test_an_overdue_call_fails_and_its_response_reaches_no_other(served: Served) -> None:
+    served.node.set_many(["one", "two"], [1, 2])
     with crdtsync.connect(served.address) as client:
-        for _ in range(2 * IN_A_ROW):
-            client.flag("f").enable()
-        before = write_calls(served)["Data.Apply"]
-        client.lwwregister("r").set(b"x" * (REQUEST_BYTES + 1))
-        assert write_calls(served)["Data.Apply"] == before + 1
-        assert len(served.node.lwwregister("r").value) == REQUEST_BYTES + 1
+        open_stream(client)
+        served.proxy.blackhole(FROM_TARGET)
+        with client.deadline(0.3), pytest.raises(DeadlineExceeded):
+            client.get("one")
+        served.proxy.cut()
+        served.proxy.heal()
+        assert [client.get("two") for _ in range(2 * IN_A_ROW)] == [2] * 2 * IN_A_ROW
+
+
+def test_a_call_is_made_by_itself_while_the_stream_is_busy(served: Served) -> None:
+    with crdtsync.connect(served.address) as client:
+        open_stream(client)
+        [sticky] = client._conn._lanes.values()
+        with sticky._busy:
+            assert client.gcounter("k").add(2) == 2
+
+
+def test_an_old_stream_is_replaced(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    with crdtsync.connect(served.address) as client:
+        open_stream(client)
+        monkeypatch.setattr(sticky_stream, "AGE_MAX", 0.0)
+        assert client.gcounter("k").add(2) == 2
+        assert calls(served.server)["Calls"] == 2
+        until(lambda: served.server.status()["running"] <= 1, what="the end of the old stream")
+
+
+def test_a_stopping_server_ends_an_idle_stream(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.client.sync.driver.STREAM_IDLE", 3600.0)
+    with crdtsync.connect(served.address) as client:
+        open_stream(client)
+        served.server._loop.call_soon_threadsafe(served.server._calls.stop)
+        until(lambda: served.server.status()["running"] == 0, what="the end of the stream")
+        with client.deadline(0.3), pytest.raises(CrdtsyncError) as caught:
+            client.gcounter("k").increment()
+        assert not isinstance(caught.value, OutcomeUnknown)
+
+
+INTERRUPTS = """
+import signal, sys, crdtsync
+signal.signal(signal.SIGALRM, signal.default_int_handler)
+with crdtsync.connect(sys.argv[1]) as client:
+    for number in range(60):
+        for _ in range(12):
+            assert client.get("two") == 2
+        try:
+            signal.setitimer(signal.ITIMER_REAL, 0.001 + number * 0.00003)
+            while True:
+                assert client.get("one") == 1
+        except KeyboardInterrupt:
+            pass
+print("done")
+"""
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not hasattr(signal, "setitimer"), reason="needs a timer's signal")
+def test_the_client_survives_ctrl_c_at_any_point_of_a_call(served: Served) -> None:
+    served.node.set_many(["one", "two"], [1, 2])
+    arguments = [sys.executable, "-c", INTERRUPTS, served.server.address]
+    done = subprocess.run(arguments, capture_output=True, text=True, timeout=60)
+    assert (done.returncode, done.stdout) == (0, "done\n"), done.stderr
 
 
 def test_writes_fall_back_to_unary_calls_if_the_node_rejects_the_stream(stack: ExitStack) -> None:
@@ -98,7 +206,7 @@ def test_writes_fall_back_to_unary_calls_if_the_node_rejects_the_stream(stack: E
             client.gcounter("k").increment()
             assert node.gcounter("k").value == number
         status = server.status()
-        assert status["methods"]["Data.ApplyStream"] == {"calls": 1, "errors": 1, "running": 0}
+        assert status["methods"]["Data.Calls"] == {"calls": 1, "errors": 1, "running": 0}
         assert "retries" not in client.status()["counters"]
 
 
@@ -116,7 +224,7 @@ def test_concurrent_threads_lose_no_writes(served: Served) -> None:
         for thread in threads:
             thread.join()
         assert client.pncounter("k").value == served.node.pncounter("k").value == 200
-        assert write_calls(served)["Data.ApplyStream"] >= 1
+        assert calls(served.server)["Calls"] >= 1
 
 
 @pytest.mark.long
@@ -157,11 +265,16 @@ def test_interrupted_write_is_not_confused_with_the_next_one(served: Served, mon
         for _ in range(2 * IN_A_ROW):
             client.gcounter("k").increment()
 
-        def interrupted(*arguments: Any) -> bytes:
+        wait_for = DirectStream._wait_for
+
+        def interrupted(stream: DirectStream, tag: int) -> None:
+            if tag != EXCHANGE:
+                return wait_for(stream, tag)
+            patch.undo()
             raise KeyboardInterrupt
 
         with monkeypatch.context() as patch:
-            patch.setattr(BidiStream, "next", interrupted)
+            patch.setattr(DirectStream, "_wait_for", interrupted)
             with pytest.raises(KeyboardInterrupt), client.batch(request_id="mine"):
                 client.gcounter("k").increment()
         assert client.status()["unsettled"] == 1
@@ -230,141 +343,12 @@ for _ in range(2):
 
 @pytest.mark.long
 @needs("fork")
-def test_parent_and_child_go_on_writing_after_a_fork_with_an_open_stream(served: Served) -> None:
+@pytest.mark.parametrize("chosen", [{}, {"GRPC_ENABLE_FORK_SUPPORT": "1"}])
+def test_parent_and_child_go_on_writing_after_a_fork_with_an_open_stream(
+    served: Served, chosen: dict[str, str]
+) -> None:
     """This needs gRPC's fork handlers, which are disabled in the test process."""
     variables = {name: value for name, value in os.environ.items() if name != "GRPC_ENABLE_FORK_SUPPORT"}
     arguments = [sys.executable, "-u", "-c", FORK, served.server.address]
-    done = subprocess.run(arguments, env=variables, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(arguments, env=variables | chosen, capture_output=True, text=True, timeout=60)
     assert done.stdout == "0 40\n0 80\n", done.stderr
-
-
-# -- against a fake stream
-
-
-class FakeStream:
-    """A fake gRPC stream. A thread reads each request and queues `answer(request)` as the response."""
-
-    def __init__(self, requests: Iterator[bytes], answer: Callable[[bytes], bytes]) -> None:
-        self.answers: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self.cancelled = False
-        self._requests, self._answer = requests, answer
-        threading.Thread(target=self._run, daemon=True).start()
-
-    def _run(self) -> None:
-        for request in self._requests:
-            self.answers.put(self._answer(request))
-        self.answers.put(None)
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self.answers.get, None)
-
-    def cancel(self) -> None:
-        self.cancelled = True
-
-
-def make_sticky(answer: Callable[[bytes], bytes]) -> tuple[StickyStream, list[FakeStream]]:
-    """Return a StickyStream that will stream its next write, and the list of streams that it opens."""
-    streams: list[FakeStream] = []
-
-    def begin(requests: Iterator[bytes]) -> FakeStream:
-        streams.append(FakeStream(requests, answer))
-        return streams[-1]
-
-    sticky = StickyStream(lambda rests: BidiStream(begin, 10.0, rests), idle=10.0)
-    warm_up(sticky)
-    return sticky, streams
-
-
-def warm_up(sticky: StickyStream) -> None:
-    """Make enough consecutive writes that the next one uses a stream."""
-    for _ in range(IN_A_ROW):
-        assert sticky.exchange(apply_call(b"early")) is None
-
-
-def apply_call(request: bytes, timeout: float = 10.0) -> UnaryCall:
-    return UnaryCall(NODE, "Apply", request, timeout)
-
-
-def response_to(request: bytes) -> bytes:
-    return pb.ApplyResponse(token=request.decode()).SerializeToString()
-
-
-def test_late_response_is_not_matched_to_a_later_write() -> None:
-    late = threading.Event()
-
-    def answer(request: bytes) -> bytes:
-        if request == b"one":
-            late.wait(10)
-        return response_to(request)
-
-    sticky, streams = make_sticky(answer)
-    with pytest.raises(CallFailed, match="no answer in time") as caught:
-        sticky.exchange(apply_call(b"one", timeout=0.05))
-    assert (caught.value.timed_out, caught.value.maybe_applied, caught.value.error) == (True, True, None)
-    late.set()
-    assert streams[0].cancelled
-    warm_up(sticky)
-    assert sticky.exchange(apply_call(b"two")) == response_to(b"two")
-    assert len(streams) == 2
-
-
-def test_interrupted_write_leaves_no_stale_response(monkeypatch: pytest.MonkeyPatch) -> None:
-    sticky, streams = make_sticky(response_to)
-    assert sticky.exchange(apply_call(b"one")) == response_to(b"one")
-
-    def interrupted(stream: Any, timeout: float) -> bytes:
-        raise KeyboardInterrupt
-
-    with monkeypatch.context() as patch:
-        patch.setattr(BidiStream, "next", interrupted)
-        with pytest.raises(KeyboardInterrupt):
-            sticky.exchange(apply_call(b"two"))
-    assert streams[0].cancelled
-    warm_up(sticky)
-    assert sticky.exchange(apply_call(b"three")) == response_to(b"three")
-
-
-def test_transient_rejection_ends_the_stream() -> None:
-    refusal = pb.ApplyResponse(error=pb.Error(name="StartingOver", message="soon")).SerializeToString()
-    answers = [refusal, response_to(b"two")]
-    sticky, streams = make_sticky(lambda request: answers.pop(0))
-    with pytest.raises(CallFailed, match="soon") as caught:
-        sticky.exchange(apply_call(b"one"))
-    assert isinstance(caught.value.error, StartingOver)
-    assert (caught.value.final, caught.value.maybe_applied) == (False, False)
-    warm_up(sticky)
-    assert sticky.exchange(apply_call(b"two")) == response_to(b"two")
-    assert [stream.cancelled for stream in streams] == [True, False]
-
-
-def test_write_falls_back_while_the_stream_is_busy() -> None:
-    go, arrived = threading.Event(), threading.Event()
-
-    def answer(request: bytes) -> bytes:
-        arrived.set()
-        go.wait(10)
-        return response_to(request)
-
-    sticky, _ = make_sticky(answer)
-    found: list[bytes | None] = []
-    thread = threading.Thread(target=lambda: found.append(sticky.exchange(apply_call(b"one"))))
-    thread.start()
-    assert arrived.wait(10)
-    assert sticky.exchange(apply_call(b"two")) is None
-    go.set()
-    thread.join()
-    assert found == [response_to(b"one")]
-
-
-def test_old_stream_is_replaced_without_being_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
-    sticky, streams = make_sticky(response_to)
-    assert sticky.exchange(apply_call(b"one")) == response_to(b"one")
-    monkeypatch.setattr(sticky_stream, "AGE_MAX", 0.0)
-    assert sticky.exchange(apply_call(b"two")) == response_to(b"two")
-    assert [stream.cancelled for stream in streams] == [False, False]
-    assert len(streams) == 2
-
-
-def test_malformed_response_is_passed_to_the_caller() -> None:
-    sticky, _ = make_sticky(lambda request: b"\xff")
-    assert sticky.exchange(apply_call(b"one")) == b"\xff"

@@ -104,7 +104,8 @@ def test_queries_are_read_as_by_protobuf(sent: list[pb.Operation], damage: list[
     bucket, instance, packed, rest, queries = found
     try:
         options = pb.ReadRequest.FromString(rest)
-        queries = [pb.Query.FromString(query) if isinstance(query, bytes) else query for query in queries]
+        queries = [query if isinstance(query, tuple) else (query, b"\x10\x01") for query in queries]
+        queries = [(place, pb.Query.FromString(question)) for place, question in queries]
     except DecodeError:
         return
     request = pb.ReadRequest.FromString(bytes(data))
@@ -114,11 +115,11 @@ def test_queries_are_read_as_by_protobuf(sent: list[pb.Operation], damage: list[
         request.packed,
         request.token,
     )
-    for query, message in zip(queries, request.queries, strict=True):
-        if isinstance(query, pb.Query):
-            assert query == message
-        else:
-            assert message.value and query.prefix == places.any(message.place).prefix
+    for (place, query), message in zip(queries, request.queries, strict=True):
+        if place is not None:
+            assert place.prefix == places.any(message.place).prefix
+            message.ClearField("place")
+        assert query == message
 
 
 def test_a_clients_operations_are_read_without_protobuf() -> None:

@@ -374,3 +374,30 @@ def test_call_whose_caller_disconnected_ends_as_cancelled(node: crdtsync.Node) -
 
     asyncio.run(main())
     assert all((tally.errors, tally.running) == (0, 0) for tally in calls.stats_by_method.values())
+
+
+# ---- Calls
+
+
+def single(method: str, request: Any) -> pb.SingleCall:
+    return pb.SingleCall(method=method, request=request if isinstance(request, bytes) else request.SerializeToString())
+
+
+def test_a_rejected_call_does_not_end_a_stream_of_calls(node: crdtsync.Node, paging: Caller) -> None:
+    fill(node, 300)
+    calls = [
+        single("Apply", pb.ApplyRequest(operations=[add("n")], instance=1)), single("Read", b"\xff"),
+        single("Apply", pb.ApplyRequest(operations=[add("n")])), single("Scan", pb.ScanRequest(prefix="k")),
+        single("Scan", pb.ScanRequest(prefix="n")),
+    ]  # fmt: skip
+    replies = paging.call("Calls", iter(calls))
+    assert [reply.error.name for reply in replies] == ["OtherInstance", "BadRequest", "", "", ""]
+    first, only = (pb.ScanResponse.FromString(reply.response) for reply in replies[3:])
+    assert (first.last, only.last, len(only.items), node.get("n")) == (False, True, 1, 1)
+
+
+@pytest.mark.parametrize("call", [b"\xff", single("Watch", b""), single("Calls", b""), single("", b"")])
+def test_a_stream_of_calls_ends_at_what_it_does_not_carry(caller: Caller, call: Any) -> None:
+    with pytest.raises(Refused) as caught:
+        caller.call("Calls", iter([call]))
+    assert caught.value.name == "BadRequest"

@@ -20,6 +20,7 @@ from crdtsync.support.channel_states import TRANSIENT_FAILURE, state_of
 from crdtsync.support.clock import monotonic
 
 SERVICE = "/crdtsync.v1.Data/"
+ENVELOPE_BYTES = 6  # that a SingleReply adds to a response
 RESOLVE_INTERVAL = 0.25  # seconds between DNS lookups of an unreachable node, at least; gRPC's default is 30
 RECONNECT_MIN, RECONNECT_MAX = 20, 200  # ms between gRPC's own reconnects; short, since `retry` does the backoff
 
@@ -96,7 +97,7 @@ class ChannelFactory:
 def options(config: ConnectConfig) -> list[tuple[str, Any]]:
     """Return the channel options: no gRPC-level retries, no proxy, and no connection shared with another client."""
     return [
-        ("grpc.max_receive_message_length", config.message_bytes_max),
+        ("grpc.max_receive_message_length", config.message_bytes_max + ENVELOPE_BYTES),
         ("grpc.max_send_message_length", config.message_bytes_max),
         ("grpc.max_metadata_size", 8192),
         ("grpc.absolute_max_metadata_size", 16384),

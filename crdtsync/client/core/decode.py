@@ -60,6 +60,14 @@ def results_in(answer: bytes, places: list[Place], exact: bool) -> list[Any]:
         raise _refusal(error) from None
 
 
+def only_result_in(tag: int, answer: bytes, place: Place) -> Any:
+    """Decode a ReadResponse with one Result, which has the field with this tag. Raises BadFrame."""
+    try:
+        return _READER.answer(answer, tag)
+    except _INVALID as error:
+        raise _refusal(error) from None
+
+
 def items_in(answer: bytes) -> list[Item]:
     """Decode the items of a ScanResponse. Raises BadFrame, and ValueTooLarge if the node omitted a value."""
     try:

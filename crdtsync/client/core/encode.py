@@ -2,37 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from functools import partial
 
 from crdtsync.datatypes.registry import TYPE_NAMES
-from crdtsync.handles.base import Operation
-from crdtsync.kernels import field_pack, operations_pack, queries_pack
-from crdtsync.rows.keys import Place
-from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.kernels import apply_pack, operations_pack, read_pack
 
-BUCKET, REQUEST_ID, INSTANCE = 0x0A, 0x1A, b"\x79"  # field tags of data.proto: (number << 3) | wire type
+INSTANCE = b"\x79"  # a field tag of data.proto: (number << 3) | wire type
 STAMP_BYTES = 9  # the size of `instance_field`'s result
-SYNC = pb.ApplyRequest(sync=True).SerializeToString()
-WITHOUT_TOKEN = pb.ApplyRequest(without_token=True).SerializeToString()
-PACKED = pb.ReadRequest(packed=True).SerializeToString()
-WITH_TOKEN = pb.ReadRequest(token=True).SerializeToString()
 
-
-def operations(each: Iterable[Operation]) -> bytes:
-    """Encode operations as fields of ApplyRequest."""
-    return operations_pack(each, TYPE_NAMES)
-
-
-def apply(bucket: str, encoded: bytes, request_id: str, sync: bool = False, with_token: bool = True) -> bytes:
-    """Encode an ApplyRequest from encoded operations."""
-    head = field_pack(BUCKET, bucket) + field_pack(REQUEST_ID, request_id)
-    return head + (SYNC if sync else b"") + (b"" if with_token else WITHOUT_TOKEN) + encoded
-
-
-def read(bucket: str, places: list[Place], what: bytes, with_token: bool) -> bytes:
-    """Encode a ReadRequest that asks the same about each place. `what` is an encoded Query without its place."""
-    queries = queries_pack(places, what, TYPE_NAMES)
-    return field_pack(BUCKET, bucket) + queries + (PACKED + WITH_TOKEN if with_token else PACKED)
+operations = partial(operations_pack, TYPE_NAMES)
+apply = apply_pack
+read = partial(read_pack, TYPE_NAMES)
 
 
 def instance_field(instance: int) -> bytes:

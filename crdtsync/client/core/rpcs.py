@@ -187,13 +187,10 @@ def elements(caller: Caller, bucket: str, place: Place, after: bytes, limit: int
     """Return a set's elements after `after`, as sorted canonical bytes. Fewer than `limit` means the end."""
     found: list[bytes] = []
     while True:
-        received = yield from ask(caller, bucket, place, questions.entries(after, limit - len(found)))
-        found += [element.packed for element in received.elements]
-        after = received.cursor
+        more, after = yield from ask(caller, bucket, place, questions.entries(after, limit - len(found)))
+        found += more
         if not after or len(found) >= limit:
             return found
-        if not received.elements:
-            raise caller.counters.refused(BadFrame("The node returned an empty page of elements before the end."))
 
 
 def fields(caller: Caller, bucket: str, place: Place) -> Steps[list[str]]:
@@ -201,13 +198,10 @@ def fields(caller: Caller, bucket: str, place: Place) -> Steps[list[str]]:
     names: list[str] = []
     after = b""
     while True:
-        received = yield from ask(caller, bucket, place, questions.entries(after))
-        names += [name.text for name in received.elements]
-        after = received.cursor
+        more, after = yield from ask(caller, bucket, place, questions.entries(after))
+        names += more
         if not after:
             return names
-        if not received.elements:
-            raise caller.counters.refused(BadFrame("The node returned an empty page of fields before the end."))
 
 
 class Listing(NamedTuple):
@@ -232,10 +226,11 @@ def page(
     caller: Caller, bucket: str, prefix: str, cursor: bytes, keys_only: bool, within: KeyRange = ALL_KEYS
 ) -> Steps[Listing]:
     """Return the next page of a bucket's keys or objects."""
-    limit = PAGE_ITEMS
+    limit, (start, stop, reverse) = PAGE_ITEMS, within
     request = pb.ScanRequest(
-        bucket=bucket, prefix=prefix, cursor=cursor, limit=limit, keys_only=keys_only, packed=True, **within._asdict()
-    ).SerializeToString()
+        bucket=bucket, prefix=prefix, cursor=cursor, limit=limit, keys_only=keys_only, packed=True, start=start,
+        stop=stop, reverse=reverse,
+    ).SerializeToString()  # fmt: skip
     _, answers, complete = yield from caller.make(Call("Scan", request, bucket=bucket, pages=True))
     responses = [caller.read(pb.ScanResponse, answer) for answer in answers]
     if caller.session.mode == "reads":
@@ -246,7 +241,7 @@ def page(
             items += [item.key for item in response.items] if keys_only else items_in(answer)
     except CrdtsyncError as error:
         raise caller.counters.refused(error) from None
-    more = not complete or len(items) >= limit
+    more = not (complete or responses[-1].last) or len(items) >= limit
     return Listing(items, responses[-1].cursor if responses and more else b"")
 
 

@@ -101,7 +101,11 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def write_columns(self, verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> None:
         """Write one operation per key, in one batch."""
-        write_each(self, operations_of(verb, code, keys, arguments))
+        operations = operations_of(verb, code, keys, arguments)
+        if len(keys) <= FEW_OPERATIONS:
+            self.write_all(list(operations))
+        else:
+            write_each(self, operations)
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
         """Return a context manager whose writes are applied atomically when it exits. See Client.batch."""
@@ -158,11 +162,22 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
         """Return up to `limit` elements after `after`, in byte order. Fewer means the end."""
-        return self._conn.run(rpcs.elements(self._conn.caller, self.name, place, after, limit))
+        found: list[bytes] = []
+        while True:
+            more, after = self._conn.ask(self.name, place, questions.entries(after, limit - len(found)))
+            found += more
+            if not after or len(found) >= limit:
+                return found
 
     def fields(self, place: Place) -> list[str]:
         """Return the names of a map's visible fields, in byte order."""
-        return self._conn.run(rpcs.fields(self._conn.caller, self.name, place))
+        names: list[str] = []
+        after = b""
+        while True:
+            more, after = self._conn.ask(self.name, place, questions.entries(after))
+            names += more
+            if not after:
+                return names
 
     # -- reading many
 

@@ -11,20 +11,21 @@ from typing import Any, TypeVar
 
 import grpc
 
-from crdtsync.client.core.channels import ChannelFactory
+from crdtsync.client.core.channels import ChannelFactory, method
 from crdtsync.client.core.effects import Diagnose, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
 from crdtsync.client.sync.bidi_stream import BidiStream, cancel
 from crdtsync.client.sync.connection import Connection
-from crdtsync.client.sync.sticky_stream import METADATA, StickyStream
+from crdtsync.client.sync.direct_stream import DirectStream
+from crdtsync.client.sync.sticky_stream import StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.support.channel_states import connected
 from crdtsync.support.portable import patched_by_gevent
 
 T = TypeVar("T")
-STREAM_IDLE = 1.0  # seconds without a write after which a sticky stream is closed
+STREAM_IDLE = 1.0  # seconds without a call after which a sticky stream is closed
 
 
 class Interruptible:
@@ -115,7 +116,7 @@ class SyncDriver(Connection):
         if step.method == "Describe":
             self._resolve_again(step.node)
         try:
-            if step.method == "Apply" and (response := self._lane(step.node).exchange(step)) is not None:
+            if (response := self._lane(step.node).exchange(step)) is not None:
                 return response
             answer: bytes = self._call(step.node, step.method, "unary_unary")(step.request, timeout=step.timeout)
             if step.method == "Describe":
@@ -129,6 +130,8 @@ class SyncDriver(Connection):
     def _collect(self, step: StreamingCall) -> tuple[list[bytes], bool]:
         answers: list[bytes] = []
         try:
+            if (page := self._lane(step.node).exchange(step)) is not None:
+                return [page], False
             stream = self._call(step.node, step.method, "unary_stream")(step.request, timeout=step.timeout)
             size = 0
             for answer in stream:
@@ -172,11 +175,9 @@ class SyncDriver(Connection):
             lane = self._lanes.setdefault(node, StickyStream(partial(self._begin, node), STREAM_IDLE))
         return lane
 
-    def _begin(self, node: Node, may_end: Callable[[], bool]) -> BidiStream:
+    def _begin(self, node: Node) -> DirectStream:
         """Open the call behind a sticky stream."""
-        metadata = (*METADATA, *self._factory.metadata)
-        start = partial(self.open, node, "ApplyStream", "stream_stream", metadata=metadata)
-        return BidiStream(start, STREAM_IDLE, may_end)
+        return DirectStream(self._channel(node), method("Calls"), self._factory.metadata)
 
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))

@@ -326,16 +326,34 @@ class ScanRequest(_message.Message):
     def __init__(self, bucket: _Optional[str] = ..., prefix: _Optional[str] = ..., cursor: _Optional[bytes] = ..., limit: _Optional[int] = ..., keys_only: bool = ..., type: _Optional[str] = ..., after: _Optional[str] = ..., packed: bool = ..., start: _Optional[str] = ..., stop: _Optional[str] = ..., reverse: bool = ..., instance: _Optional[int] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
-    __slots__ = ("items", "cursor", "deadlines", "ranged")
+    __slots__ = ("items", "cursor", "deadlines", "ranged", "last")
     ITEMS_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     DEADLINES_FIELD_NUMBER: _ClassVar[int]
     RANGED_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
     items: _containers.RepeatedCompositeFieldContainer[Item]
     cursor: bytes
     deadlines: bool
     ranged: bool
-    def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., deadlines: bool = ..., ranged: bool = ...) -> None: ...
+    last: bool
+    def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., deadlines: bool = ..., ranged: bool = ..., last: bool = ...) -> None: ...
+
+class SingleCall(_message.Message):
+    __slots__ = ("method", "request")
+    METHOD_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    method: str
+    request: bytes
+    def __init__(self, method: _Optional[str] = ..., request: _Optional[bytes] = ...) -> None: ...
+
+class SingleReply(_message.Message):
+    __slots__ = ("response", "error")
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    response: bytes
+    error: Error
+    def __init__(self, response: _Optional[bytes] = ..., error: _Optional[_Union[Error, _Mapping]] = ...) -> None: ...
 
 class SqlRequest(_message.Message):
     __slots__ = ("bucket", "query", "parameters", "named_parameters", "timeout_ms", "after", "packed", "token", "live", "version", "digest", "wait_ms", "instance")
