@@ -162,22 +162,11 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
         """Return up to `limit` elements after `after`, in byte order. Fewer means the end."""
-        found: list[bytes] = []
-        while True:
-            more, after = self._conn.ask(self.name, place, questions.entries(after, limit - len(found)))
-            found += more
-            if not after or len(found) >= limit:
-                return found
+        return self._conn.run(rpcs.elements(self._conn.caller, self.name, place, after, limit))
 
     def fields(self, place: Place) -> list[str]:
         """Return the names of a map's visible fields, in byte order."""
-        names: list[str] = []
-        after = b""
-        while True:
-            more, after = self._conn.ask(self.name, place, questions.entries(after))
-            names += more
-            if not after:
-                return names
+        return self._conn.run(rpcs.fields(self._conn.caller, self.name, place))
 
     # -- reading many
 
