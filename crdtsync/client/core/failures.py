@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -57,18 +57,13 @@ class CallFailed(Exception):
 
 def failed(error: Any) -> CallFailed:
     """Classify a gRPC error, which has code(), details() and trailing_metadata()."""
-    return failure_of(error.code().name, error.details(), error.trailing_metadata())
-
-
-def failure_of(code: str, details: str | None, trailers: Iterable[tuple[str, Any]] | None) -> CallFailed:
-    """Classify the status of a gRPC call. `code` is its name."""
-    trailer = next((value for key, value in trailers or () if key == TRAILER), None)
-    text = f"{code}: {details}"
+    trailer = next((value for key, value in error.trailing_metadata() or () if key == TRAILER), None)
+    text = f"{error.code().name}: {error.details()}"
     if trailer is not None:
         return refusal_in(trailer, text)
-    failure = _of_grpc(code, details or "", text)
-    failure.timed_out = code == "DEADLINE_EXCEEDED"
-    failure.cut_off = code == "CANCELLED"
+    failure = _of_grpc(error.code().name, error.details() or "", text)
+    failure.timed_out = error.code().name == "DEADLINE_EXCEEDED"
+    failure.cut_off = error.code().name == "CANCELLED"
     return failure
 
 

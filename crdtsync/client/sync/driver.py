@@ -11,14 +11,13 @@ from typing import Any, TypeVar
 
 import grpc
 
-from crdtsync.client.core.channels import ChannelFactory, method
+from crdtsync.client.core.channels import ChannelFactory
 from crdtsync.client.core.effects import Diagnose, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
 from crdtsync.client.sync.bidi_stream import BidiStream, cancel
 from crdtsync.client.sync.connection import Connection
-from crdtsync.client.sync.direct_stream import DirectStream
 from crdtsync.client.sync.sticky_stream import StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.support.channel_states import connected
@@ -175,9 +174,9 @@ class SyncDriver(Connection):
             lane = self._lanes.setdefault(node, StickyStream(partial(self._begin, node), STREAM_IDLE))
         return lane
 
-    def _begin(self, node: Node) -> DirectStream:
+    def _begin(self, node: Node, may_end: Callable[[], bool]) -> BidiStream:
         """Open the call behind a sticky stream."""
-        return DirectStream(self._channel(node), method("Calls"), self._factory.metadata)
+        return BidiStream(partial(self.open, node, "Calls", "stream_stream"), STREAM_IDLE, may_end)
 
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))

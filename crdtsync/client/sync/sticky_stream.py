@@ -1,6 +1,6 @@
 """Sticky streams: consecutive reads and writes reuse one stream of the method Calls.
 
-Starting and ending a gRPC call costs both sides several times as much as a message on an open stream. So after a few
+Starting and ending a gRPC call costs the node about twice as much as a message on an open stream. So after a few
 calls in a row, the following ones use a stream. It carries one call at a time, so no call queues behind another and a
 response cannot be matched to the wrong call. A call that finds the stream busy is made by itself.
 
@@ -11,16 +11,14 @@ raises the same error, and a broken stream leaves the outcome of a write unknown
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
-from contextlib import suppress
 
 from google.protobuf.message import DecodeError
 
 from crdtsync.client.core.effects import StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, refused
 from crdtsync.client.core.nodes import Instance
-from crdtsync.client.sync.direct_stream import DirectStream, can_stay_open
+from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.kernels import field_pack
 from crdtsync.support.clock import monotonic
 from crdtsync.transport.pb import data_pb2 as pb
@@ -32,24 +30,23 @@ IN_A_ROW = 8  # consecutive calls before a stream is worth opening
 REQUEST_BYTES = 60 * 1024  # with its envelope, such a request is within every node's `message_bytes_max`
 AGE_MAX = 60.0  # seconds before a stream is replaced, so that a node's request to reconnect takes effect
 PAUSE = 10.0  # seconds without a stream after the node has rejected one, because it is busy or of an earlier release
-CHECK_INTERVAL = 0.1  # seconds between looks at the deadline; a call with a shorter timeout is made by itself
 
 
 class StickyStream:
     """The reusable stream from one client to one node. Thread-safe."""
 
-    def __init__(self, begin: Callable[[], DirectStream], idle: float) -> None:
-        """`begin` opens a stream, which is closed after `idle` seconds without a call."""
+    def __init__(self, begin: Callable[[Callable[[], bool]], BidiStream], idle: float) -> None:
+        """`begin(may_end)` opens a stream, which calls `may_end` after `idle` seconds without a call."""
         self._begin, self._idle = begin, idle
         self._busy = threading.Lock()
-        self._stream: DirectStream | None = None
+        self._stream: BidiStream | None = None
         self._instance: Instance | None = None  # the incarnation that the stream goes to
         self._streak = 0  # consecutive calls so far
         self._last = self._opened_at = self._not_before = 0.0
 
     def exchange(self, step: UnaryCall | StreamingCall) -> bytes | None:
         """Return the first response of a call, or None if it has to be made by itself. Raises CallFailed."""
-        fits = step.method in HEADS and len(step.request) <= REQUEST_BYTES and step.timeout >= CHECK_INTERVAL
+        fits = step.method in HEADS and len(step.request) <= REQUEST_BYTES
         if not fits or not self._busy.acquire(blocking=False):
             return None
         try:
@@ -59,58 +56,44 @@ class StickyStream:
             self._busy.release()
         return None if answer is None else _response_in(answer)
 
-    def _current(self, instance: Instance) -> tuple[DirectStream | None, bool]:
+    def _current(self, instance: Instance) -> tuple[BidiStream | None, bool]:
         """Return the stream, opening one if it is due, or None; and whether it was just opened."""
         now = monotonic()
         self._streak = self._streak + 1 if now - self._last < self._idle else 0
         self._last = now
         stream = self._stream
-        is_current = instance is self._instance and now - self._opened_at < AGE_MAX
-        if stream is not None and is_current and not stream.has_ended():  # else a write's outcome would be unknown
+        if stream is not None and instance is self._instance and now - self._opened_at < AGE_MAX and not stream.ended:
             return stream, False
         self._end()
-        if self._streak >= IN_A_ROW and now >= self._not_before and can_stay_open():
-            self._opened_at, self._instance = now, instance
-            self._open()
-        return self._stream, True
+        if self._streak < IN_A_ROW or now < self._not_before:
+            return None, False
+        self._opened_at, self._instance = now, instance
+        self._stream = stream = self._begin(self._may_end)
+        return stream, True
 
-    def _open(self) -> None:
-        self._stream = stream = self._begin()
-        is_watched = False
-        try:
-            with suppress(RuntimeError):  # a limit on threads, or the interpreter is shutting down
-                threading.Thread(target=self._watch, args=(stream,), name="crdtsync-stream", daemon=True).start()
-                is_watched = True
-        finally:
-            if not is_watched:
-                self._end()
-
-    def _answer(self, stream: DirectStream, step: UnaryCall | StreamingCall, fresh: bool) -> bytes | None:
+    def _answer(self, stream: BidiStream, step: UnaryCall | StreamingCall, fresh: bool) -> bytes | None:
         try:
             return stream.exchange(HEADS[step.method] + field_pack(REQUEST, step.request), step.timeout)
         except BaseException as error:
-            self._last = 0.0
-            self._end()  # a late response must not reach another call
+            self._stream, self._last = None, 0.0
+            stream.cancel()  # a late response must not reach another call
             if not (fresh and isinstance(error, CallFailed) and error.error is not None and not error.maybe_applied):
                 raise
             self._not_before = self._opened_at + PAUSE
             return None
 
-    def _watch(self, stream: DirectStream) -> None:
-        """End a stream when a call is overdue or none has come for a while. Runs on a thread of its own."""
-        while self._stream is stream:
-            now = monotonic()
-            if now >= stream.deadline:
-                stream.expire()
-            elif now - self._last >= self._idle:
-                self.close()
-            left = stream.deadline - now
-            time.sleep(left if 0 < left < CHECK_INTERVAL else CHECK_INTERVAL)
+    def _may_end(self) -> bool:
+        """Detach the idle stream unless a call is using it. Return whether it may end."""
+        if not self._busy.acquire(blocking=False):
+            return False
+        self._stream = None
+        self._busy.release()
+        return True
 
     def _end(self) -> None:
         stream, self._stream = self._stream, None
         if stream is not None:
-            stream.close()
+            stream.end()
 
     def close(self) -> None:
         """End the stream, unless a call is using it. That call fails when the channel closes."""
