@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.datatypes import orset
+from crdtsync.datatypes import expiry, orset
 from crdtsync.errors import JournalFailed, SignalMisuse
 from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.rows import values
@@ -63,6 +63,7 @@ from tests.storage.test_runs import Backend, counter, value
 from tests.storage.test_wal_sync import SMALL, SlowDisk, make_syncs_fail, write_and_wait
 
 pytestmark = pytest.mark.slow
+ROOM_FOR_A_STEP = 60  # bytes; an increment's record is smaller, and those of the interrupted writes are larger
 
 
 @needs("signals")
@@ -158,6 +159,17 @@ def write_in_several_segments(store: Store) -> object:
     return store.transact("default", lambda txn: [add(txn, "s", f"{number}" * 99) for number in range(40)])
 
 
+def write_with_a_deadline(store: Store) -> object:
+    """Indexing the deadline runs Python code between the append and the end of the write."""
+    return store.transact("default", lambda txn: expiry.put_deadline(txn, b"s\0", 2**60))
+
+
+def fill_the_segment(store: Store) -> None:
+    """Make the next write begin a segment. A write within one is compiled, so no signal handler runs during it."""
+    while SMALL - store.wal.journal.tail.offset >= ROOM_FOR_A_STEP:
+        store.transact("default", lambda txn: increment(txn, "c"))
+
+
 def idempotent_write(store: Store) -> object:
     return store.writes.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
 
@@ -166,8 +178,12 @@ def idempotent_write(store: Store) -> object:
 @pytest.mark.fault_matrix
 @pytest.mark.parametrize("handler", [raise_interrupted, raise_broken_pipe, raise_stopped])
 @pytest.mark.parametrize(
-    "write", [first_write, write_in_the_next_segment, write_in_several_segments, idempotent_write, Store.flush]
-)
+    "write",
+    [
+        first_write, write_in_the_next_segment, write_in_several_segments, write_with_a_deadline, idempotent_write,
+        Store.flush,
+    ],
+)  # fmt: skip
 def test_interrupt_at_any_point_keeps_memory_consistent_with_the_wal(
     write: Callable[[Store], object], handler: Callable[[], object]
 ) -> None:
@@ -178,6 +194,7 @@ def test_interrupt_at_any_point_keeps_memory_consistent_with_the_wal(
         publish(store)
         if write != first_write:
             store.transact("default", lambda txn: add(txn, "s", 0))
+            fill_the_segment(store)
         was_interrupted = interrupted(point, lambda store=store: write(store), handler=handler)
         idempotent_write(store)
         write_in_the_next_segment(store)
