@@ -216,7 +216,7 @@ def test_common_calls_need_no_scan_and_no_transaction(open_node: Callable[..., c
     node.map("old").update({"name": "Ada", "tags": ["x"], "address": {"city": "London"}})
     node.map("old").pncounter("visits").increment()
     node._store.checkpoint()
-    with mock.patch.object(Rows, "scan_page") as scan, mock.patch.object(LocalWrites, "transact") as transact:
+    with mock.patch.object(Rows, "feed_page") as scan, mock.patch.object(LocalWrites, "transact") as transact:
         node.map("new").update({"name": "Alan", "born": datetime.date(1912, 6, 23), "address": {"city": "Wilmslow"}})
         node.map("old")["name"] = "Lovelace"
         node.map("old").pncounter("visits").increment()

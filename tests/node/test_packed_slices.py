@@ -19,6 +19,11 @@ def in_batch(node: Node) -> None:
         node.lwwregister("register").set("new")
 
 
+def edit(node: Node) -> None:
+    with node.map("map").edit(dict[str, Any]) as record:
+        record["size"] += 1
+
+
 CALLS: dict[str, Callable[[Node], Any]] = {
     "register": lambda node: node.lwwregister("register").value,
     "counter": lambda node: node.pncounter("counter").value,
@@ -34,6 +39,9 @@ CALLS: dict[str, Callable[[Node], Any]] = {
     "items": lambda node: list(node.items("re")),
     "read_list": lambda node: node.read_list(["counter", "none"], type="pncounter"),
     "read_many": lambda node: list(node.read_many(["counter", "none"])),
+    "ledger": lambda node: node.ledger("ledger").value,
+    "counted_at": lambda node: node.ledger("ledger").counted_at,
+    "scores": lambda node: node.sortedset("scores").value,
     "digest": lambda node: node.digest(),
     "discard": lambda node: node.orset("large").discard(700),
     "clear": lambda node: node.orset("large").clear(),
@@ -42,6 +50,9 @@ CALLS: dict[str, Callable[[Node], Any]] = {
     "add_many": lambda node: node.add_many(["set", "set"], [3, 30]),
     "set_many": lambda node: node.set_many(["register"], ["new"]),
     "update_many": lambda node: node.update_many({"map": {"name": "new"}}),
+    "replace": lambda node: node.map("map").replace({"name": "new"}),
+    "edit": edit,
+    "expire": lambda node: node.expire("set", 600),
     "batch": in_batch,
 }
 
@@ -54,6 +65,9 @@ def test_the_first_call_after_a_snapshot(open_node: Callable[..., Node], call: s
         source.lwwregister("register").set("old")
         source.pncounter("counter").increment(5)
         source.map("map").update({"name": "old", "size": 2})
+        source.ledger("ledger").count(3, at=1_700_000_000)
+        source.ledger("ledger").post("sale", -1)
+        source.sortedset("scores").add("ada", 2)
         for number in range(1000):
             source.orset("set" if number < 10 else "large").add(number)
     clock = source._store.buckets.clock(BUCKET)
