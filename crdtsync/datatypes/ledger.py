@@ -31,7 +31,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from crdtsync.datatypes.typeinfo import RowSource, TypeInfo
+from crdtsync.datatypes.typeinfo import SummarySource, TypeInfo
 from crdtsync.errors import InvalidValue
 from crdtsync.kernels import VALUES, MovementSum, movements_between, movements_read, rows_live, rows_remove, values_set
 from crdtsync.rows import times, values
@@ -287,7 +287,7 @@ class Total:
             self._sum.feed(list(rows[at : min(at + SLICE, end)]))
 
     @classmethod
-    def stored(cls, bucket: RowSource, prefix: bytes) -> Total:
+    def stored(cls, bucket: SummarySource, prefix: bytes) -> Total:
         """Return the summary of a ledger in a bucket."""
         counted = bucket.get(prefix + COUNT_TAIL)
         total = cls([] if counted is None else [(COUNT_TAIL, counted)], 0)

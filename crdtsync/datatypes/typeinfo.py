@@ -14,7 +14,7 @@ from crdtsync.rows.txn import Scanner, Verb
 Reader = Callable[[Sequence[Row], int], Any]
 
 
-class RowSource(Scanner, Protocol):
+class SummarySource(Scanner, Protocol):
     """The bucket from which a summary is built."""
 
     def get(self, rowkey: bytes) -> bytes | None:
@@ -64,7 +64,7 @@ class TypeInfo(NamedTuple):
     check: Callable[[bytes, list[Any]], None] = _accept_any_row
     # For a type whose objects have many rows and a small value: builds the summary that is read in place of the rows.
     # It gets the object's prefix. Such a type's views, except "dump", depend only on the object's first row.
-    summary: Callable[[RowSource, bytes], Summary] | None = None
+    summary: Callable[[SummarySource, bytes], Summary] | None = None
 
     @property
     def dump(self) -> Reader | None:

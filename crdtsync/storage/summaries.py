@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.typeinfo import RowSource, Summary
+from crdtsync.datatypes.typeinfo import Summary, SummarySource
 from crdtsync.rows.keys import MAP, after_object, name_of, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import SLICE
@@ -25,7 +25,7 @@ class Summaries:
     def __init__(self) -> None:
         self.by_name: dict[bytes, dict[bytes, Summary]] = {}  # key -> {object prefix: summary}
 
-    def rows(self, bucket: RowSource, prefix: bytes, limit: int | None = None) -> list[Row]:
+    def rows(self, bucket: SummarySource, prefix: bytes, limit: int | None = None) -> list[Row]:
         """Return the rows under a prefix, replacing those of each summarized object with its summary's rows.
 
         Stops once it has `limit` rows. Raises RowDamaged.
@@ -52,16 +52,16 @@ class Summaries:
                 after, size = rows[-1][0], min(4 * size, SLICE)
         return found
 
-    def _summary_rows(self, bucket: RowSource, prefix: bytes) -> list[Row]:
+    def _summary_rows(self, bucket: SummarySource, prefix: bytes) -> list[Row]:
         return self.of(bucket, prefix).rows(prefix)
 
-    def read(self, bucket: RowSource, prefix: bytes, view: str) -> Any:
+    def read(self, bucket: SummarySource, prefix: bytes, view: str) -> Any:
         """Return a view of an object whose type has a summary, or for "" its value. Only the value builds a summary."""
         if view and prefix not in self.by_name.get(name_of(prefix), ()):
             return TYPES[prefix[-1:]].views[view](bucket.scan(prefix, b"", 1), len(prefix))
         return self.of(bucket, prefix).read(view)
 
-    def of(self, bucket: RowSource, prefix: bytes) -> Summary:
+    def of(self, bucket: SummarySource, prefix: bytes) -> Summary:
         """Return the summary of an object whose type has one. Raises RowDamaged."""
         name = name_of(prefix)
         held = self.by_name[name] = self.by_name.pop(name, {})
