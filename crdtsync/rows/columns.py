@@ -268,8 +268,7 @@ def packed_of(column: Any, what: str, keys: Texts, encode: Callable[[Any], bytes
 
 def check_elements(keys: Texts, elements: Packed) -> None:
     """Raise ValueTooLarge if an element does not fit in its row key."""
-    ends = keys.offsets + elements.offsets
-    sizes = ends[1:] - ends[:-1] + 2
+    sizes = np.diff(keys.offsets) + np.diff(elements.offsets) + 2
     if len(sizes) and int(sizes.max()) > ROW_KEY_MAX:
         number = int((sizes > ROW_KEY_MAX).argmax())
         raise ValueTooLarge(
