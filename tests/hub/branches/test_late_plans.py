@@ -1,5 +1,7 @@
 """A checkout that arrives while a delivery is under way is not mixed into it, and no wait for its rest ends early."""
 
+import math
+
 import pytest
 
 from crdtsync.hub.connector import Result, Unavailable
@@ -27,7 +29,7 @@ def shops(chain, monkeypatch):
 @pytest.fixture
 def moving_apart(monkeypatch):
     """Rows get their new keys before the rest of their transaction, as they do after a failed check."""
-    monkeypatch.setattr(CheckedGrouping, "_moves_along", False)
+    monkeypatch.setattr(CheckedGrouping, "_ordered_until", math.inf)
 
 
 @pytest.fixture
